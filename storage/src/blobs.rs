@@ -98,9 +98,16 @@ impl BlobStore {
     /// Stores `bytes`, at most `BLOB_BYTES_MAX`, durably and returns their hash. An existing blob is only touched and
     /// its directory synced.
     pub fn put(&self, bytes: &[u8]) -> Result<BlobHash> {
-        let hash = BlobHash::of(bytes);
+        self.put_hashed(bytes, BlobHash::of(bytes))
+    }
+
+    /// As [`put`](Self::put), for a caller that has hashed the bytes already.
+    pub fn put_hashed(&self, bytes: &[u8], hash: BlobHash) -> Result<BlobHash> {
         if !self.contains(&hash) {
-            return self.put_reader(bytes).map(|(hash, _)| hash);
+            let length = bytes.len() as u64;
+            check_size("blob", length, BLOB_BYTES_MAX)?;
+            self.add(|write, _| write(bytes, 0).map(|()| (hash, length)))?;
+            return Ok(hash);
         }
         self.check_running()?;
         self.touch(&hash)?;
@@ -117,16 +124,26 @@ impl BlobStore {
     }
 
     /// Reads `reader` to the end and stores the bytes durably. Returns their hash and length.
-    pub fn put_reader(&self, reader: impl Read) -> Result<(BlobHash, u64)> {
+    pub fn put_reader(&self, mut reader: impl Read) -> Result<(BlobHash, u64)> {
+        self.add(|write, path| hash_all(|buffer, _| reader.read(buffer), path, write))
+    }
+
+    /// Adds the blob that `fill` writes to a temporary file, and whose hash and length it returns.
+    fn add(
+        &self,
+        fill: impl FnOnce(&dyn Fn(&[u8], u64) -> Result<()>, &Path) -> Result<(BlobHash, u64)>,
+    ) -> Result<(BlobHash, u64)> {
         self.check_running()?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let temp = self.temp_directory().join(number.to_string());
-        let written = self
-            .write_temp_file(reader, &temp)
-            .and_then(|(hash, bytes)| {
-                self.stop_on_error(durable::rename(&*self.disk, &temp, &self.path(&hash)))?;
-                Ok((hash, bytes))
-            });
+        let written = (self.disk.create(&temp).doing("create", &temp)).and_then(|file| {
+            let write = |bytes: &[u8], at| file.write_all_at(bytes, at).doing("write", &temp);
+            let (hash, bytes) = fill(&write, &temp)?;
+            // The store may go on, because the file is then removed and never synced again.
+            file.sync().doing("sync", &temp)?;
+            self.stop_on_error(durable::rename(&*self.disk, &temp, &self.path(&hash)))?;
+            Ok((hash, bytes))
+        });
         if written.is_err() {
             durable::remove_if_present(&*self.disk, &temp)?;
         }
@@ -229,16 +246,6 @@ impl BlobStore {
     /// Passes through the result of an operation that ends in an fsync, and stops the store if it failed.
     fn stop_on_error(&self, outcome: Result<()>) -> Result<()> {
         outcome.inspect_err(|_| self.stopped.store(true, Ordering::Relaxed))
-    }
-
-    /// Writes and syncs a file. Returns its hash and length.
-    fn write_temp_file(&self, mut reader: impl Read, path: &Path) -> Result<(BlobHash, u64)> {
-        let file = self.disk.create(path).doing("create", path)?;
-        let write = |bytes: &[u8], at| file.write_all_at(bytes, at).doing("write", path);
-        let written = hash_all(|buffer, _| reader.read(buffer), path, write)?;
-        // The store may go on, because the file is then removed and never synced again.
-        file.sync().doing("sync", path)?;
-        Ok(written)
     }
 }
 

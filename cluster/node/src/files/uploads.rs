@@ -34,7 +34,8 @@ impl NewFiles {
         let hash = BlobHash::of(bytes);
         self.pins.push(self.blobs.pin(hash));
         self.blobs.remembered().note_new(hash, bytes.len() as u64);
-        self.blobs.store.put(bytes).map_err(io::Error::other)?;
+        let stored = self.blobs.store.put_hashed(bytes, hash);
+        stored.map_err(io::Error::other)?;
         self.files.push(NewUpload {
             hash,
             bytes: bytes.len() as u64,

@@ -66,12 +66,19 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
             let room = PIECE_BYTES_MAX - filled as u64;
             let read = content.by_ref().take(room).read_to_end(&mut self.piece);
             let read = read.map_err(failed("read", name))? as u64;
-            digest.update(&self.piece[filled..]);
             self.stream += read;
             if read < room {
+                digest.update(&self.piece[filled..]);
                 break;
             }
-            self.close_piece()?;
+            // The digest takes as long as storing the piece.
+            let mut piece = std::mem::take(&mut self.piece);
+            std::thread::scope(|scope| {
+                scope.spawn(|| digest.update(&piece[filled..]));
+                self.store_piece(&piece)
+            })?;
+            piece.clear();
+            self.piece = piece;
         }
         self.files.push(FolderFile {
             name: name.to_owned(),
@@ -112,19 +119,18 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
 
     /// Stores the last piece and returns the manifest.
     pub fn finish(mut self) -> Result<FolderManifest, FolderError> {
-        if !self.piece.is_empty() {
-            self.close_piece()?;
+        let last = std::mem::take(&mut self.piece);
+        if !last.is_empty() {
+            self.store_piece(&last)?;
         }
         FolderManifest::new(self.pieces, self.files)
     }
 
-    fn close_piece(&mut self) -> Result<(), FolderError> {
+    fn store_piece(&mut self, piece: &[u8]) -> Result<(), FolderError> {
         check_counts(self.pieces.len() + 1, self.files.len())?;
-        let hash =
-            (self.store)(&self.piece).map_err(failed("store piece", self.pieces.len() + 1))?;
-        let bytes = self.piece.len() as u64;
+        let hash = (self.store)(piece).map_err(failed("store piece", self.pieces.len() + 1))?;
+        let bytes = piece.len() as u64;
         self.pieces.push(FolderPiece { hash, bytes });
-        self.piece.clear();
         Ok(())
     }
 }
