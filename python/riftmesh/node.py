@@ -39,13 +39,11 @@ def _tables(sources: list[str]) -> dict[str, str]:
     listed = subprocess.run([*command, "--list"], env=environment, capture_output=True, text=True)
     if listed.returncode != 0:
         raise RiftmeshError(f"cannot load the tasks:\n{listed.stderr}")
-    # Functions import what they need, so their processes need not wait for the sources.
-    commands = dict.fromkeys(listed.stdout.rpartition("tasks:")[2].split(), command)
-    commands.setdefault(PYTHON_TASK, command[:3])
-    text = functools.partial(json.dumps, ensure_ascii=False)
+    words, path = json.dumps(command, ensure_ascii=False), json.dumps(path, ensure_ascii=False)
+    names = [*listed.stdout.rpartition("tasks:")[2].split(), PYTHON_TASK]
     # The code is the caller's own, and so are the files that it uses.
-    rest = f"warm = true\nconfine = false\nenv.PYTHONPATH = {text(path)}\n"
-    return {name: f"[task.{json.dumps(name)}]\ncommand = {text(words)}\n{rest}" for name, words in commands.items()}
+    table = f"command = {words}\nwarm = true\nconfine = false\nenv.PYTHONPATH = {path}\n"
+    return {name: f"[task.{json.dumps(name)}]\n{table}" for name in names}
 
 
 def _stop(process: subprocess.Popen[bytes], folder: Path, owner: int) -> None:
