@@ -103,6 +103,7 @@ impl BlobStore {
 
     /// As [`put`](Self::put), for a caller that has hashed the bytes already.
     pub fn put_hashed(&self, bytes: &[u8], hash: BlobHash) -> Result<BlobHash> {
+        debug_assert_eq!(hash, BlobHash::of(bytes));
         if !self.contains(&hash) {
             let length = bytes.len() as u64;
             check_size("blob", length, BLOB_BYTES_MAX)?;

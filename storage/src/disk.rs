@@ -116,9 +116,10 @@ pub fn skip_syncs() {
 }
 
 fn unless_throwaway(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    (!IS_THROWAWAY.load(Ordering::Relaxed))
-        .then(sync)
-        .unwrap_or(Ok(()))
+    match IS_THROWAWAY.load(Ordering::Relaxed) {
+        true => Ok(()),
+        false => sync(),
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]

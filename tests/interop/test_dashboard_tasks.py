@@ -203,6 +203,7 @@ def test_a_job_says_why_it_waits(page: Page, lab: SimpleNamespace) -> None:
         expect(card(page, "Why it waits")).to_contain_text(re.compile(rf"{array}\.0 waits .* before its next attempt"))
     lab.voter.run("job", "cancel", array)
     wait_for_state(lab.voter, array, "cancelled")
+    assert lab.voter.ask(f"/v1/tasks/{lab.array}/why?index=0")["summary"] == f"{lab.array}.0 has ended"
 
 
 def test_tasks_that_cannot_be_shown_are_not_denied(page: Page, lab: SimpleNamespace) -> None:

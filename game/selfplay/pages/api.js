@@ -1,6 +1,6 @@
 // Calls the API of the server that the page came from.
 
-import { recall, remember } from "./memory.js";
+import { isUnstored, recall, remember } from "./memory.js";
 
 const TIMEOUT_MS = 30_000;
 const [KEY_ITEM, ENDING_ITEM] = ["riftmesh-key", "riftmesh-key-ended"];
@@ -46,6 +46,7 @@ export const storedKey = {
   clear() {
     for (const item of [KEY_ITEM, ENDING_ITEM]) remember("sessionStorage", item, null);
   },
+  survivesReload: () => !isUnstored(KEY_ITEM),
   /** Returns the server's reason if it has refused the last key. */
   ending: () => recall("sessionStorage", ENDING_ITEM),
 };

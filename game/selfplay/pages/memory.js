@@ -14,6 +14,9 @@ export function recall(store, name) {
   }
 }
 
+/** True if `name` would be lost by a reload. */
+export const isUnstored = (/** @type {string} */ name) => unstored.has(name);
+
 /** @type {(store: Store, name: string, value: string | null) => void} */
 export function remember(store, name, value) {
   unstored.delete(name);

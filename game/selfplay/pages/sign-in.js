@@ -67,6 +67,8 @@ function askForKey(scope) {
     const key = String(fields.get("key")).trim();
     await send("v1/whoami", { key });
     storedKey.set(key);
-    if (dispatchEvent(new Event("keygiven", { cancelable: true }))) location.reload();
+    if (!dispatchEvent(new Event("keygiven", { cancelable: true }))) return;
+    if (!storedKey.survivesReload()) throw new Error("this browser blocks storage; allow it for this site");
+    location.reload();
   });
 }

@@ -228,6 +228,11 @@ pub fn why(state: &State, asked: &StoredJob, index: Option<u32>) -> WhyAnswer {
             .take_while(|_| asked.state == JobState::Waiting)
             .find(|member| member.state.lease().is_none()),
     };
+    let name = TaskRef::new(asked.id, index.map(u64::from));
+    if index.is_some() && has_ended(state, name) {
+        let (summary, workers) = (format!("{name} has ended"), Vec::new());
+        return WhyAnswer { summary, workers };
+    }
     let name = TaskRef::new(asked.id, member.map(|it| it.id.0 - asked.id.0 - 1));
     let job = member.unwrap_or(asked);
     let obstacles = state.obstacles(job);

@@ -6,10 +6,10 @@
 import { html } from "../dom.js";
 import { byteSize, clockTime, count } from "../format.js";
 import { changedAddress } from "./address.js";
-import { firstOfPage, pageFooter } from "./lists.js";
+import { firstOfPage, footer, pageFooter } from "./lists.js";
 import { nodeLink } from "./nodes.js";
 import { card, link, loaded, muted, table } from "./parts.js";
-import { OFTEN, watch } from "./sources.js";
+import { isRefused, OFTEN, watch } from "./sources.js";
 import { ENDED, gistOf, percentMeter, stateBadge, stateWord } from "./summary.js";
 import { taskPath } from "./task.js";
 
@@ -70,6 +70,7 @@ export function membersCard(array, counts, options) {
     pageFooter(options, first, first + members.length, total),
   ]);
   // A member whose file is lost must not hide those after it.
-  const onward = Boolean(source.error) && !source.answer && pageFooter(options, first, first + 1, total);
+  const isUnreadable = !source.answer && isRefused(source, 409);
+  const onward = isUnreadable && footer(options, "", first + 1 < total && String(first + 1));
   return card("Members", [links], contents, onward);
 }
