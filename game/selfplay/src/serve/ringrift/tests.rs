@@ -260,17 +260,11 @@ fn a_stack_that_was_captured_over_pays_last() {
     let text = std::fs::read(format!("{shared}/review/inputs/payer-after-capture.jsonl"));
     let case: Value = serde_json::from_slice(&text.unwrap()).unwrap();
     let position = read(&case["request"]["game_state"]).unwrap();
-    let cell = |key| {
-        Coordinates::from_key(key)
-            .unwrap()
-            .cell(position.geometry())
-    };
-    let [from, over, to] = ["2,4", "4,6", "5,7"].map(|key| cell(key).unwrap());
-    let (mut now, cut_pays) = (position.clone(), Action::PayTerritory { from: over });
-    now.apply(Action::Capture { from, over, to });
-    while !now.legal_actions().contains(&cut_pays) {
-        now.apply(now.legal_actions()[0]);
+    let mut now = position.clone();
+    for text in ["C34x52-61", "nl", "T33,40-41,48-49,56-57"] {
+        now.apply(riftmesh_rules::notation::parse(&now, text).unwrap());
     }
-    let line = search_later(&position, &now, 0, |_, action| action == cut_pays);
-    assert_eq!(line[0], Action::PayTerritory { from: to });
+    let [captured_over, landed] = [52, 61].map(|from| Action::PayTerritory { from });
+    let line = search_later(&position, &now, 0, |_, action| action == captured_over);
+    assert_eq!(line[0], landed);
 }
