@@ -23,6 +23,8 @@ from .worker import PYTHON_TASK
 START_SECONDS = 60
 # Dask leaves a small threshold in its caller's variables, with which glibc would map each large result anew.
 MALLOC = {"MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
+# Huge pages spare the buffer of each uploaded piece its 4,096 page faults.
+MALLOC["GLIBC_TUNABLES"] = "glibc.malloc.hugetlb=1"
 
 
 def _free_port() -> int:
