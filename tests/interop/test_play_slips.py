@@ -149,13 +149,14 @@ def test_a_browser_that_blocks_storage_plays(page: Page, heuristic: Server) -> N
     expect(page.locator("#history li")).to_have_count(2)
 
 
-def test_a_held_enter_undoes_once(page: Page, heuristic: Server) -> None:
+@pytest.mark.parametrize("key", ["Enter", "u"])
+def test_a_held_key_undoes_once(page: Page, heuristic: Server, key: str) -> None:
     open_game(page, heuristic, GAME)
     button(page, "Undo").focus()
-    page.keyboard.down("Enter")
+    page.keyboard.down(key)
     expect(page.locator("#history li")).to_have_count(3)
-    page.keyboard.down("Enter")
-    assert page.locator("#prompt").get_attribute("aria-busy") is None
+    page.keyboard.down(key)
+    expect(page.locator("#prompt")).not_to_have_attribute("aria-busy", "true")
     expect(page.locator("#history li")).to_have_count(3)
 
 

@@ -8,6 +8,8 @@ import { Review } from "./review.js";
 const ARROWS = { arrowleft: [-1, 0], arrowright: [1, 0], arrowup: [0, -1], arrowdown: [0, 1] };
 /** @type {Record<string, string>} In a review, outside the board and its buttons, these keys go back and forward. */
 const ALIASES = { arrowleft: "b", arrowright: "f" };
+/** The shortcuts that go on while their key is held. A held Undo would lose the whole game. */
+const REPEATED = ["B", "F"];
 
 /** @param {string} selector */
 const focusable = (selector) =>
@@ -64,6 +66,7 @@ export function handleKey(table, event) {
   const isBrowsing = table instanceof Review && !document.activeElement?.closest("#choices");
   const shortcut = ((isBrowsing && ALIASES[key]) || key).toUpperCase();
   const tool = focusable("#tools button").find(({ ariaKeyShortcuts }) => ariaKeyShortcuts === shortcut);
+  if (tool && event.repeat && !REPEATED.includes(shortcut)) return;
   if (cell !== null && key in ARROWS) moveFocus(cells, cells[cell], ARROWS[key]);
   else if (cell !== null && (key === "enter" || key === " ")) table.pick(cell);
   else if (key === "n" || key === "p") cycle(key === "n" ? 1 : -1);
