@@ -64,7 +64,11 @@ fn solution(goal: TurnGoal, position: &Position) -> Option<Vec<Action>> {
     let is_met = |lookahead: &mut Lookahead, end: &Position| match end.to_move()? {
         next if next == seat => wins(lookahead, seat, end).map(|it| it || goal == TurnGoal::Defend),
         _ if goal == TurnGoal::Defend => lookahead.can_win(end).map(|it| !it),
-        _ => Some(escape(lookahead, &mut replies, seat, end).is_none() && lookahead.spend()),
+        _ => {
+            let may_escape =
+                |it: &mut Lookahead, end: &Position| Some(wins(it, seat, end) != Some(true));
+            Some(lookahead.find_turn(&mut replies, end, may_escape).is_none() && lookahead.spend())
+        }
     };
     lookahead.find_turn(&mut TurnWalker::default(), position, is_met)
 }
@@ -75,20 +79,12 @@ fn refutation(goal: TurnGoal, start: &Position, end: &Position) -> Option<Vec<Ac
     match goal {
         TurnGoal::Win => None,
         TurnGoal::Defend => lookahead.winning_turn(end).map(|(line, _)| line),
-        TurnGoal::WinInTwo => escape(&mut lookahead, &mut TurnWalker::default(), seat, end),
+        TurnGoal::WinInTwo => {
+            let escapes =
+                |it: &mut Lookahead, end: &Position| wins(it, seat, end).map(|wins| !wins);
+            lookahead.find_turn(&mut TurnWalker::default(), end, escapes)
+        }
     }
-}
-
-/// Returns a turn of `position` after which no win of `seat` is found.
-fn escape(
-    lookahead: &mut Lookahead,
-    replies: &mut TurnWalker,
-    seat: Seat,
-    position: &Position,
-) -> Option<Vec<Action>> {
-    lookahead.find_turn(replies, position, |lookahead, end| {
-        Some(wins(lookahead, seat, end) != Some(true))
-    })
 }
 
 /// Returns whether `seat` has won, or is to move and can.

@@ -1,5 +1,6 @@
 //! Tests of the board's description against the rules.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use rand::SeedableRng;
@@ -9,6 +10,7 @@ use riftmesh_search::random_action;
 
 use super::choices::BoardChoice;
 use super::replay::{MOVES_MAX, advance_to_decision};
+use super::warnings::EndingCause;
 use super::*;
 
 fn request(configuration: &str, moves: &str, line: &str) -> BoardRequest {
@@ -186,4 +188,20 @@ fn a_row_of_rounds_that_a_rival_has_broken_is_not_counted_down() {
         let is_warned = is_warned(&position, Seat(0), VictoryRule::LastRounds);
         assert_eq!(is_warned, is_counted, "{text}");
     }
+}
+
+#[test]
+fn a_later_slip_of_ones_own_is_no_win_of_a_rival_who_can_only_pass() {
+    let text = "RR1;hex8;2;A;1;MV;-;-;0::0:0;0;0,16,0/0,17,0;30:122;/;/";
+    let position = Position::parse(text, RuleOptions::default()).unwrap();
+    let endings = BoardWarnings::new(&position).endings;
+    let of_rival = Vec::from_iter(endings.iter().filter(|it| it.seat == 2).map(|it| &it.cause));
+    assert_matches!(of_rival[..], [EndingCause::Slip]);
+}
+
+#[test]
+fn the_threat_of_a_later_player_outlasts_a_placement() {
+    let text = "RR1;square8;3;A;1;MV;20;a;0::0:0;0;16,0,0/17,0,0/17,0,0;8:3,20:1,38:1,63:2;//1;//";
+    let position = Position::parse_partial(text, RuleOptions::default()).unwrap();
+    assert!(is_warned(&position, Seat(2), VictoryRule::TerritoryControl));
 }

@@ -1,6 +1,6 @@
 //! Finds the ways in which a game can end in this turn or in the next one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_rules::{Action, Outcome, Phase, Position, Seat, VictoryRule, notation};
 use riftmesh_search::turns::TurnWalker;
@@ -48,11 +48,13 @@ pub enum EndingCause {
         /// One such turn.
         line: Vec<MoveView>,
     },
-    /// Some choices end this turn so that the game is over, or can be after the next one.
+    /// After some choices the game is over, or can be after the next turn, whatever else this turn brings.
     Choice {
         /// Those choices.
         moves: Vec<String>,
     },
+    /// The others can only pass, and the player to move could lose by its own next turn.
+    Slip,
     /// Only this seat can place, move or capture.
     Countdown {
         /// The rounds for which that has to last before it wins.
@@ -114,10 +116,15 @@ fn countdown(position: &Position) -> Option<NearEnding> {
     Some(NearEnding::new(seat, VictoryRule::LastRounds, cause))
 }
 
-/// Once the turn has changed the board, its choices say more than a threat does.
+/// Once the turn has changed the board, its choices say more about the next player than a threat does. The threats of
+/// later players stand until the stack has moved.
 fn threats(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Vec<NearEnding> {
     let seats = position.configuration().seats();
-    let rivals = seats.filter(|seat| *seat != mover && !position.flags().acted);
+    let next = (mover.index() + 1) % position.configuration().players();
+    let stands = |seat: Seat| {
+        !position.flags().acted || (seat.index() != next && position.phase() == Phase::Movement)
+    };
+    let rivals = seats.filter(|seat| *seat != mover && stands(*seat));
     let threat = |seat| {
         let position = position.with_turn_of(seat);
         let (line, outcome) = lookahead.winning_turn(&position)?;
@@ -160,9 +167,15 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
         sure_loss(&next, mover, lookahead).inspect(|outcome| note(action, outcome));
     }
     // The finder stops at one win, and ignores the turns with which a player ends the game for another.
+    let mut slips = BTreeSet::new();
     for (action, next) in unclear {
+        let is_own = next.to_move() == Some(mover);
         lookahead.find_turn(&mut TurnWalker::default(), &next, |_, end| {
-            end.outcome().inspect(|outcome| note(action, outcome));
+            match end.outcome() {
+                Some(it) if is_own && it.winner != mover => slips.extend([(it.winner, it.rule)]),
+                Some(outcome) => note(action, outcome),
+                None => {}
+            }
             None
         });
     }
@@ -170,7 +183,9 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
         let moves = notation::format_all(position, &actions);
         NearEnding::new(seat, rule, EndingCause::Choice { moves })
     };
-    found.into_iter().map(ending).collect()
+    let slip = |(seat, rule)| NearEnding::new(seat, rule, EndingCause::Slip);
+    let slips = slips.into_iter().map(slip);
+    found.into_iter().map(ending).chain(slips).collect()
 }
 
 /// Returns how another player wins, if one can after every rest of the turn.

@@ -2,9 +2,9 @@
 
 /** @import { Board, Choice } from "./types" */
 import { capitalize } from "../dom.js";
+import { counted } from "../format.js";
 import { phaseOf } from "./steps.js";
 import { riskyMoves } from "./warnings.js";
-import { counted } from "./words.js";
 
 export const SKIP_PLACEMENT = "sp";
 

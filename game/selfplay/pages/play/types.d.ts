@@ -38,7 +38,7 @@ export type Rule =
 export interface NearEnding {
   seat: number;
   rule: Rule;
-  cause: "chance" | "threat" | "choice" | "countdown";
+  cause: "chance" | "threat" | "choice" | "slip" | "countdown";
   line?: Move[];
   moves?: string[];
   rounds?: number;

@@ -1,9 +1,9 @@
 // Puts the endings that are near into words. The server finds them.
 
 /** @import { Board, NearEnding, Rule, Suggestion } from "./types" */
+import { counted } from "../format.js";
 import { seatName } from "./pieces.js";
 import { pointOut } from "./steps.js";
-import { counted } from "./words.js";
 
 const EITHER = new Intl.ListFormat("en-GB", { type: "disjunction" });
 
@@ -54,6 +54,7 @@ function describeWins(board, seat, endings) {
     return `${name} can win in this turn, ${WAYS[chance.rule]}${later && `, or soon ${later}`}.`;
   }
   if (seat === board.to_move) return `${name} may soon win ${ways}.`;
+  if (endings.every(({ cause }) => cause === "slip")) return `${name} can win ${ways}, but only if ${mover} errs.`;
   if (!count) return `${name} threatens to win ${ways}.`;
   if (count === board.choices.length) return `Whatever ${mover} does now, ${name} can win ${ways}.`;
   return `Some of ${mover}'s moves let ${name} win ${ways}.`;

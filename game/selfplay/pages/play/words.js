@@ -1,13 +1,11 @@
 // Puts effects, chances and results into words.
 
 /** @import { Board, Model, Move, Step } from "./types" */
+import { counted } from "../format.js";
 import { seatName } from "./pieces.js";
 import { lastTurn, totalEffects } from "./steps.js";
 
 const LIST = new Intl.ListFormat("en-GB");
-
-/** @type {(count: number, noun: string) => string} */
-export const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 
 /** @param {number} share */
 export const percent = (share) => `${Math.round(100 * share)}%`;
