@@ -10,6 +10,7 @@ import pytest
 from harness import program
 from local_http import owner_key
 from nodes import TIMEOUT_SECONDS, Launcher, Server
+from playing import start_heuristic
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 
@@ -42,6 +43,12 @@ def chromium() -> Iterator[Browser]:
     options = ["--no-proxy-server", "--disable-gpu", "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup"]
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=path, args=options)
+
+
+@pytest.fixture(scope="module")
+def heuristic(chromium: Browser, module_launcher: Launcher) -> Server:
+    """A server of /play whose answers depend only on the requests."""
+    return start_heuristic(module_launcher)
 
 
 def sign_in_by_itself(tab: Page) -> None:

@@ -117,6 +117,29 @@ def test_a_task_shows_what_went_in_and_what_came_out(page: Page, lab: SimpleName
     assert len(asked) == 1
 
 
+def test_a_download_goes_on_where_it_broke_and_can_be_stopped(page: Page, lab: SimpleNamespace) -> None:
+    # The first answer breaks after three bytes, and the second download never gets one.
+    page.add_init_script("""const real = fetch, ranges = (window.ranges = []);
+        window.fetch = async (path, options) => {
+            if (!path.includes("/file?")) return real(path, options);
+            const count = ranges.push(options.headers.Range ?? "all"), parts = [new TextEncoder().encode("pic")];
+            if (count === 2) return real(path, options);
+            if (count > 2) throw new TypeError("no network");
+            const pull = (stream) => (parts.length ? stream.enqueue(parts.pop()) : setTimeout(() => stream.error()));
+            return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+        };""")
+    page.goto(f"{lab.voter.url}/#job/{lab.done}")
+    button = page.get_by_role("button", name="Download plots/a.png")
+    with page.expect_download() as download:
+        button.click()
+    assert Path(download.value.path()).read_text() == "picture"
+    assert page.evaluate("ranges") == ["all", "bytes=3-"]
+    button.click()
+    expect(page.locator("#result")).to_contain_text("Trying again…")
+    page.get_by_role("button", name="Stop").click()
+    expect(page.locator("#result")).to_be_empty()
+
+
 def test_a_running_task_is_followed_cancelled_and_retried(page: Page, lab: SimpleNamespace) -> None:
     job = submit_script(lab.voter, ENDLESS)
     page.goto(lab.voter.url)

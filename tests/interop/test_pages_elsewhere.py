@@ -10,10 +10,10 @@ from dashboard_steps import card, create_key, follow, order, sign_in, submit_scr
 from firefox import Firefox
 from harness import ROOT, program, task_options
 from nodes import Launcher, free_port, wait_for
+from playing import OFFERED
 from playwright.sync_api import Page, expect
 
 VIEWS = {"hex8_2p": "keep-games", "Nodes": "All 1", "Events": "from the disk of v1", "Files": "No file is lost"}
-OFFERED = "#board .target, #prompt:not([aria-busy]) + #choices [data-move]"
 NGINX = """
 daemon off;
 master_process off;

@@ -19,7 +19,6 @@ from playing import (
     new_game,
     play_until,
     press,
-    start_heuristic,
 )
 from playwright.sync_api import Browser, Page, expect
 
@@ -39,11 +38,6 @@ def serve(node: Server, module_launcher: Launcher) -> Server:
     server = module_launcher.start("serve", address, "serve", "champion", "--addr", node.address, "--listen", address)
     wait_for("the champions", lambda: sum(bool(one["hash"]) for one in server.request("/v1/players")["players"]) == 2)
     return server
-
-
-@pytest.fixture(scope="module")
-def heuristic(chromium: Browser, module_launcher: Launcher) -> Server:
-    return start_heuristic(module_launcher)
 
 
 def play_to_the_end(hands: Hands, server: Server, configuration: str) -> None:

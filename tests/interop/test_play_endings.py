@@ -22,7 +22,7 @@ from playing import (
     press,
     start_heuristic,
 )
-from playwright.sync_api import Browser, Page, Route, expect
+from playwright.sync_api import Page, Route, expect
 
 # Orange is one move from walling itself into the corner.
 WALL = "#square8_2p/person/person/P36x2/M36-38/P1x1/M1-8"
@@ -88,11 +88,6 @@ PLAY_AND_REVIEW = """async ([configuration, levels, seed]) => {
     const unchecked = shown.filter(({ isChecked }) => !isChecked).length;
     return { winner, rule, warnings, verdicts, unchecked, moves: saved.moves };
 }"""
-
-
-@pytest.fixture(scope="module")
-def heuristic(chromium: Browser, module_launcher: Launcher) -> Server:
-    return start_heuristic(module_launcher)
 
 
 @pytest.mark.parametrize("kind", [Finger, Keys])
@@ -191,6 +186,20 @@ def test_the_advice_is_a_whole_turn_and_following_it_is_right(page: Page, heuris
             Keys(page).use(confirmation)
         expect(page).to_have_url(re.compile(f"/{moves[-1]}$"))
     expect(page.locator("h1")).to_have_text("Well found")
+
+
+def test_show_leads_to_the_costly_turn_and_its_advice(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P33x2/M33-3/P44x2/M44-8/P28x3/M28-31/review0")
+    page.get_by_role("button", name="Show: move 5").click()
+    expect(page.locator("h1")).to_have_text("The turn from move 5 was costly")
+    listed = page.locator("#mistakes li", has_text="Move 5").locator(".advice").inner_text()
+    expect(page.locator("#prompt .advice")).to_contain_text(listed)
+    expect(page.locator("#board")).to_be_in_viewport()
+
+
+def test_a_rival_who_can_only_pass_is_not_said_to_win(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "RR1;hex8;2;A;1;RP;-;-;0::0:0;0;0,16,0/0,17,0;30:122;/;/")
+    expect(page.locator(".warning").first).to_have_text(re.compile("Orange can win .*, but only if Blue errs."))
 
 
 def test_games_end_as_warned_and_their_advice_holds(page: Page, launcher: Launcher) -> None:

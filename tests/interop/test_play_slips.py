@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from nodes import Launcher, Server, wait_for
-from playing import CHOICES, Finger, button, cell, moves_in_link, open_game, press, start_heuristic
-from playwright.sync_api import Browser, Page, Route, ViewportSize, expect
+from nodes import Server, wait_for
+from playing import CHOICES, Finger, button, cell, choose, moves_in_link, open_game, press
+from playwright.sync_api import Page, Route, ViewportSize, expect
 
 # Orange may capture or not. After that, Blue's buttons are in the same place.
 CAPTURE = "P27x1/M27-28/P47x1/M47-30"
@@ -21,11 +21,6 @@ HIDDEN = """(elements) => elements.filter((element) => {
     const isSeen = (y) => element.contains(document.elementFromPoint((left + right) / 2, y));
     return !isSeen(top + 2) || !isSeen(bottom - 2) || element.scrollWidth > element.clientWidth + 1;
 }).map((element) => element.outerHTML.slice(0, 80))"""
-
-
-@pytest.fixture(scope="module")
-def heuristic(chromium: Browser, module_launcher: Launcher) -> Server:
-    return start_heuristic(module_launcher)
 
 
 def assert_first_screen_shows_all(page: Page) -> None:
@@ -128,6 +123,36 @@ def test_turning_the_warnings_off_keeps_a_move_that_is_on_its_way(page: Page, he
         cell(page, 32).click()
         page.get_by_label("Warn before the game can end").uncheck()
     expect(page.locator("#history li")).to_have_count(2)
+
+
+def test_undo_takes_back_only_the_move_that_is_on_its_way(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#line li").first).to_be_attached()
+    with held_board(page):
+        cell(page, 32).click()
+        expect(button(page, "Review")).to_be_disabled()
+        press(page, "Undo")
+    expect(page.locator("#prompt")).not_to_have_attribute("aria-busy", "true")
+    assert moves_in_link(page) == ["P30x2"]
+
+
+def test_a_link_that_the_server_fails_to_open_can_be_tried_again(page: Page, heuristic: Server) -> None:
+    open_game(page, heuristic, "P30x2")
+    expect(page.locator("#line li").first).to_be_attached()
+    failure = {"error": {"code": "internal", "message": "it broke"}}
+    page.route("**/v1/board", lambda route: route.fulfill(status=500, json=failure), times=1)
+    open_game(page, heuristic, GAME)
+    expect(page.locator("#notice")).to_contain_text("It broke")
+    assert moves_in_link(page) == GAME.split("/")
+    press(page, "Try again")
+    expect(page.locator("#history li")).to_have_count(4)
+
+
+def test_a_phone_explains_a_question_beside_a_warning(page: Page, heuristic: Server) -> None:
+    hands = Finger(page)
+    open_game(page, heuristic, "#square8_2p/person/person/P36x2/M36-38/P1x1/M1-8/P2x1")
+    choose(hands, 10)
+    expect(page.get_by_text("This is one of those moves.")).to_be_visible()
 
 
 def test_a_link_that_is_loading_says_so_and_stays_in_the_address(page: Page, heuristic: Server) -> None:

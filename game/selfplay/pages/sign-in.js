@@ -18,20 +18,24 @@ function takeKeyOfLink() {
 takeKeyOfLink();
 addEventListener("hashchange", () => takeKeyOfLink() && location.reload());
 
+let suggestedScope = "";
+
+function drawButton() {
+  const ask = () => askForKey(suggestedScope);
+  render(byId("key"), storedKey.get() ? button("Forget key", forgetKey) : button("Use a key", ask));
+}
+
+for (const type of ["keyended", "keygiven"]) addEventListener(type, drawButton);
+
 /**
  * Shows the key's button in the header, and returns the visitor's rights. Without any, it says why and returns null.
  * @param {string} scope the scope to suggest for a new key
  * @returns {Promise<Caller | null>}
  */
 export async function signIn(scope) {
-  const drawButton = () =>
-    render(
-      byId("key"),
-      storedKey.get() ? button("Forget key", forgetKey) : button("Use a key", () => askForKey(scope)),
-    );
   const report = (/** @type {string} */ text) => render(byId("notice"), text);
+  suggestedScope = scope;
   drawButton();
-  for (const type of ["keyended", "keygiven"]) addEventListener(type, drawButton);
   try {
     /** @type {Caller} */
     const caller = await insist(() => call("v1/whoami"), report);

@@ -97,9 +97,30 @@ export function networkButton(configuration, number, hash) {
   return button(`Download #${number}`, downloading(hash, `${folder}.tar`, read));
 }
 
+/**
+ * Returns a reader that goes on where its last try has broken off. The server gives its reason only to such a request.
+ * @type {(path: string) => ReadFile}
+ */
+function resuming(path) {
+  /** @type {Uint8Array<ArrayBuffer>[]} */
+  const parts = [];
+  let bytes = 0;
+  return async (signal) => {
+    const { body, status } = await send(path, { signal, headers: bytes ? { Range: `bytes=${bytes}-` } : {} });
+    // A proxy may ignore the range.
+    if (status !== 206) [parts.length, bytes] = [0, 0];
+    const write = (/** @type {Uint8Array<ArrayBuffer>} */ part) => {
+      parts.push(part);
+      bytes += part.length;
+    };
+    await body?.pipeTo(new WritableStream({ write })).catch(throwNoAnswer);
+    return new Blob(parts);
+  };
+}
+
 /** @type {(name: string, path: string) => HTMLElement} */
 export function fileButton(name, path) {
-  /** @type {ReadFile} */
-  const read = async (signal) => (await send(path, { signal })).blob().catch(throwNoAnswer);
-  return button("Download", downloading(path, name.replace(/.*\//s, ""), read), { "aria-label": `Download ${name}` });
+  const download = (/** @type {MouseEvent} */ click) =>
+    downloading(path, name.replace(/.*\//s, ""), resuming(path))(click);
+  return button("Download", download, { "aria-label": `Download ${name}` });
 }

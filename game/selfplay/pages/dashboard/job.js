@@ -126,8 +126,8 @@ function explanation(job) {
   const { state, node } = summaryOf(job);
   const last = job.attempts?.at(-1);
   if (state !== "dead") {
-    const note = job.note || ("task" in job && job.error);
-    return note && html("p", { class: "lead" }, ...prose(note));
+    if (job.note) return html("p", { class: "lead" }, ...prose(job.note));
+    return "task" in job && job.error && html("p", { class: "lead" }, job.error);
   }
   const place = node ? ["Its last attempt was on ", nodeLink(node.id, node.name ?? last?.name), ": "] : [];
   // What a program has printed is not set as prose.

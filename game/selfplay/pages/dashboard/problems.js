@@ -30,7 +30,7 @@ export function foldGoneWorkers(problems) {
 }
 
 /** @param {Problem} problem */
-export const problemAddress = ({ code, subject }) =>
+const problemAddress = ({ code, subject }) =>
   subject ? addressOf("problem", `${code}/${subject}`) : addressOf("problems", "", { code });
 
 /** @param {Problem} problem */

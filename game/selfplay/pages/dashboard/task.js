@@ -3,7 +3,7 @@
 /** @import { Options } from "./address.js" */
 /** @import { Source } from "./sources.js" */
 /** @import { StoredFile, Task } from "./types" */
-import { call, send } from "../api.js";
+import { call, send, throwNoAnswer } from "../api.js";
 import { html } from "../dom.js";
 import { byteSize, clockTime, count, counted } from "../format.js";
 import { queryString } from "./address.js";
@@ -24,7 +24,7 @@ const SHOWN_CHARACTERS_MAX = 100_000;
  * @param {string} path
  */
 export async function callExactly(path) {
-  const text = await (await send(path, { headers: WITH_TASKS })).text();
+  const text = await (await send(path, { headers: WITH_TASKS })).text().catch(throwNoAnswer);
   const rawJSON = Reflect.get(JSON, "rawJSON");
   /** @type {(key: string, value: unknown, context?: {source?: string}) => unknown} */
   const revive = (_, value, { source } = {}) =>
@@ -63,7 +63,7 @@ function fileList(task, folder, options) {
 
 /** @type {(task: Task) => HTMLElement | false} */
 export function resultCard(task) {
-  if (task.result_in_file) return card("Result", [], muted("It is too large to show."), fileList(task, "result", {}));
+  if (task.result_in_file) return card("Result", [], muted("It is kept in a file."), fileList(task, "result", {}));
   return task.result !== null && card("Result", [], jsonBox("Result", task.result));
 }
 

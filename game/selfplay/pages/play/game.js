@@ -72,14 +72,22 @@ export class Game extends Table {
 
   /** @returns {Action[]} */
   get tools() {
-    const undoPoint = this.steps.findLastIndex(({ seat }) => !this.levels[seat - 1] || this.#hasOnlyEngines);
+    const isOwnMoveOnItsWay = this.isMoving && !this.#level;
+    const undoPoint = isOwnMoveOnItsWay
+      ? this.steps.length
+      : this.steps.findLastIndex(({ seat }) => !this.levels[seat - 1] || this.#hasOnlyEngines);
     const isOver = Boolean(this.board.winner);
     return [
       { label: "Undo", shortcut: "U", isDisabled: undoPoint < 0, run: () => this.#undo(undoPoint) },
       this.#hasOnlyEngines
         ? { label: this.isPaused ? "Resume" : "Pause", shortcut: "K", isDisabled: isOver, run: () => this.#pause() }
         : { label: "Hint", shortcut: "H", isDisabled: Boolean(this.obstacle), run: () => this.#showHint() },
-      { label: "Review", shortcut: "R", isDisabled: !this.steps.length, run: () => this.#review() },
+      {
+        label: "Review",
+        shortcut: "R",
+        isDisabled: !this.steps.length || isOwnMoveOnItsWay,
+        run: () => this.#review(),
+      },
     ];
   }
 

@@ -2,6 +2,7 @@
 
 /** @import { Table } from "./table.js" */
 /** @import { Host, Place, SavedGame } from "./types" */
+import { ApiError } from "../api.js";
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { loading } from "../freshness.js";
 import { recall, remember } from "../memory.js";
@@ -32,6 +33,8 @@ let requests = 0;
 let isOpening = false;
 /** What went wrong when a place was last opened. */
 let fault = "";
+/** @type {string | undefined} The link that has failed through no fault of its own. It stays in the address bar. */
+let failedLink;
 let lastInput = "mouse";
 /** Identifies the step that was last shown, so that the focus moves only when a new one begins. */
 let shownStep = "";
@@ -54,13 +57,18 @@ const lastGame = () => parseGame(recall("sessionStorage", GAME_ITEM) ?? DEFAULT_
 function showFailure(error) {
   fault = messageOf(error);
   if (current) show();
-  else render(byId("notice"), fault);
+  else render(byId("notice"), fault, retryButton());
+}
+
+function retryButton() {
+  const link = failedLink;
+  return link !== undefined && button("Try again", () => openAddress(link));
 }
 
 /** Keeps the place in the address bar. Some browsers refuse many changes in a row, so a refused one is repeated. */
 function writeAddress() {
   clearTimeout(addressTimer);
-  if (!current || isOpening || location.href === toLink(current.place)) return;
+  if (!current || isOpening || failedLink || location.href === toLink(current.place)) return;
   addressTimer = setTimeout(writeAddress, 1000);
   try {
     history.replaceState(null, "", toLink(current.place));
@@ -76,11 +84,11 @@ function show() {
   if ("moves" in place) remember("sessionStorage", GAME_ITEM, toWords(place).join(" "));
   showTable(table, () => openSaveDialog(table.place, start));
   const dismiss = () => {
-    fault = "";
+    [fault, failedLink] = ["", undefined];
     show();
   };
   const remedy = error ? button("Try again", () => table.repeat()) : fault && button("Close", dismiss);
-  render(byId("notice"), error || fault, remedy);
+  render(byId("notice"), error || fault, !error && retryButton(), remedy);
   writeAddress();
   const step = `${board.position} ${entry.picked} ${byId("choices").textContent}`;
   if (table.isLoading || step === shownStep) return;
@@ -130,6 +138,7 @@ async function open(place, { isNew, partial, closed } = {}) {
   if (request !== requests || closed?.aborted) return;
   current?.close();
   current = table;
+  failedLink = undefined;
   fault = error ? `${capitalize(error)}. The game goes on from before that move.` : "";
   if (isNew) history.pushState(null, "", toLink(table.place));
   if ("lesson" in place) noteLessonsSeen();
@@ -151,6 +160,8 @@ async function openAddress(hash, { isNew } = {}) {
   try {
     await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { isNew, partial: true });
   } catch (error) {
+    const isLinkSound = error instanceof ApiError && (error.status === 401 || error.status >= 500);
+    failedLink = isLinkSound ? hash : undefined;
     markOpening(false);
     showFailure(error);
   }

@@ -62,7 +62,7 @@ export function showPrompt({ board, entry, obstacle, prompt, refusal, suggestion
     news && html("p", { "data-key": "news" }, news),
     ...warnings,
     board.warnings?.is_complete === false && html("small", { "data-key": "unchecked" }, UNCHECKED),
-    text && html("p", { class: tone ?? "muted" }, text),
+    text && html("p", { class: tone ?? (text === board.explanation ? "muted rule" : "muted") }, text),
   );
   const hint = entry.offeredFor(suggestions.find(({ kind }) => kind === "best")?.move.move);
   render(byId("choices"), ...actions.map((action) => actionButton(action, Boolean(hint) && action.move === hint)));

@@ -26,6 +26,8 @@ export class Table {
   #search = Promise.resolve();
   /** @type {Load | null} The change that has not reached the board yet, such as a person's move. */
   #pending = null;
+  /** True while that change is a move. */
+  isMoving = false;
 
   /**
    * @param {SavedGame} saved
@@ -140,6 +142,7 @@ export class Table {
   play(move, stack) {
     if (this.isLoading) return;
     const { steps, board: before } = this;
+    this.isMoving = true;
     this.#change(async (isCurrent) => {
       const board = await this.#fetch([...this.saved.moves, move], isCurrent);
       if (!board) return;
@@ -150,6 +153,7 @@ export class Table {
 
   /** @param {Step[]} steps */
   goTo(steps) {
+    this.isMoving = false;
     this.#change(async (isCurrent) => {
       const moves = steps.map(({ move }) => move);
       const board = await this.#fetch(moves, isCurrent);
@@ -229,6 +233,7 @@ export class Table {
     this.refusal = "";
     this.isLoading = false;
     this.#pending = null;
+    this.isMoving = false;
     this.reset();
     this.entry = new Entry(board, !this.obstacle);
     this.host.show();

@@ -47,6 +47,10 @@ async fn find(
         }
     }
     let (viewer, state) = (viewer?, node.confirmed().await?);
-    let task = node.described(&viewer, &state, job, RESULT_BYTES_MAX);
-    Ok(task.await?.into_response())
+    let task = match node.described(&viewer, &state, job, RESULT_BYTES_MAX).await {
+        // The store with its result may be down. The answer then says that the result is in a file.
+        Err(AnswerError::Unavailable(_)) => node.described(&viewer, &state, job, 0).await,
+        task => task,
+    };
+    Ok(task?.into_response())
 }
