@@ -32,6 +32,8 @@ pub(crate) struct QueueIndex {
     pub(super) tenants: OrdMap<TenantKey, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
     pub(super) dependants: OrdMap<JobId, OrdSet<JobId>>,
+    /// The number of inputs of unfinished jobs that name each job.
+    pub readers: OrdMap<JobId, u64>,
     pub(super) counts: [u64; JobPhase::ALL.len()],
     pub(super) groups: JobGroups,
     /// The number of jobs with a trace.
@@ -97,6 +99,10 @@ impl QueueIndex {
             });
         }
         change.sum(&mut self.live_bytes, weight(record));
+        let inputs = record.spec.setup.iter().flat_map(|setup| &setup.inputs);
+        for source in inputs.filter_map(|input| input.from) {
+            change.sum_at(&mut self.readers, &source, 1);
+        }
         if record.purpose.is_some() {
             change.member(&mut self.purposeful, job);
         }

@@ -257,7 +257,16 @@ impl State {
         while let Some((until, job)) = self.queue.index.kept.get_min().copied()
             && until <= self.now()
         {
-            self.forget_task(job, true);
+            if !(self.has_level_10() && self.queue.index.readers.contains_key(&job)) {
+                self.forget_task(job, true);
+                continue;
+            }
+            // Each attempt of a job that reads it asks for its results anew.
+            let longer = self.now() + Millis::from_secs(600) - until;
+            self.queue.amend(job, |record| {
+                let setup = record.spec.setup.iter_mut();
+                setup.for_each(|it| it.keep = it.keep + longer);
+            });
         }
         // At level 9, the tenant with the most loses its oldest when the results lack room.
         while !self.has_level_10()

@@ -302,12 +302,11 @@ fn files_stay_for_as_long_as_a_job_names_them() {
     );
 
     cluster.after(Millis(5_000), Body::Tick);
-    assert_eq!(cluster.phase(FIRST), None);
+    assert_eq!(cluster.phase(FIRST), Some(JobPhase::Done), "it is read");
+    cluster.apply(Body::Task(TaskVerb::Delete { job: FIRST }));
     let granted = cluster.claim(1, 0).remove(0);
-    assert_eq!(
-        granted.grant.spec.setup.as_ref().unwrap().inputs[0].folder,
-        Some(file("folder"))
-    );
+    let setup = granted.grant.spec.setup.as_ref().unwrap();
+    assert_eq!(setup.inputs[0].folder, Some(file("folder")));
     assert_eq!(cluster.state.holders(file("piece")), [NodeId(2)]);
     assert!(!cluster.state.has_second_copy(file("piece"), NodeId(2)));
     cluster.end(&granted, done());
