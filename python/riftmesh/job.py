@@ -123,12 +123,13 @@ class Remote:
             )
 
     def _download(self, folder: Path, force: bool) -> list[Path]:
+        query = {**self._query, "folder": "output"}
         try:
-            files = self._transport.get(f"{self._path}/files", {**self._query, "folder": "output", "all": "true"})
+            files = self._transport.get(f"{self._path}/files", {**query, "all": "true"})
         except Refused:
             # During a rollout, a voter of the last release knows only files. Any other refusal comes again.
             files = self.files()
-        _downloads.download(self._transport, f"{self._path}/file", self._query, files, folder, force)
+        _downloads.download(self._transport, f"{self._path}/file", query, files, folder, force)
         return [folder / file["name"] for file in files if not file.get("folder")]
 
     def _read(self, kind: str, name: str | None = None) -> bytes:

@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import pickle
 import shutil
 import socket
 import subprocess
@@ -10,14 +11,17 @@ import sys
 import tempfile
 import time
 import weakref
+from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 
+from . import _pickles
 from ._binary import binary
 from ._options import Options
 from ._uploads import PathLike
 from .cluster import Cluster
 from .errors import Refused, RiftmeshError, Unavailable
+from .functions import VERSION
 from .worker import PYTHON_TASK
 
 START_SECONDS = 60
@@ -84,7 +88,7 @@ class LocalCluster(Cluster):
                 command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=os.environ | MALLOC, start_new_session=True
             )
         super().__init__(address)
-        self._tasks = list(tables)
+        self._tasks, self._has_processes = list(tables), False
         # Jobs keep the transport, so the node lives for as long as they do.
         self._stop = weakref.finalize(self._transport, _stop, process, folder, os.getpid())
         # The variable's key belongs to another cluster.
@@ -110,6 +114,17 @@ class LocalCluster(Cluster):
         if task not in self._tasks:
             raise Refused(f"there is no task {task!r}; this node offers: {', '.join(self._tasks)}", 400)
         return text
+
+    def executor(
+        self, *, folder: PathLike | None = None, logs: bool | None = None, **options: Unpack[Options]
+    ) -> Executor:
+        executor = super().executor(folder=folder, logs=logs, **options)
+        # As in a process pool, all processes start together. Otherwise each would hold up the first calls that it gets.
+        if not (self._has_processes or options or folder):
+            self._has_processes = True
+            nothing = {"python": VERSION, "call": _pickles.text(pickle.dumps((int, (), {})))}
+            self._submit(self._text(PYTHON_TASK, nothing, {"keep": 1}) | {"count": self.offers()[PYTHON_TASK]}, ())
+        return executor
 
     def close(self) -> None:
         """Stops the node, and deletes its data."""
