@@ -31,9 +31,8 @@ pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
 
 /// Names the nodes that have joined as voters and have no vote, whose join would otherwise look failed.
 fn print_standing_by(args: &AskArgs, quorum: &QuorumAnswer) {
-    let members = args
-        .client()
-        .get::<Vec<MemberAnswer>>("/v1/members?read=stale");
+    let client = args.client();
+    let members = client.get::<Vec<MemberAnswer>>("/v1/members?read=stale");
     for member in members.map_or_default(|members| members.answer) {
         let votes = quorum.voters.iter().any(|voter| voter.node == member.node);
         if member.role == Some(Role::Voter) && member.state == "up" && !votes {

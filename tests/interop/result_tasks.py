@@ -2,7 +2,6 @@
 
 import asyncio
 import ctypes
-import signal
 import time
 from pathlib import Path
 
@@ -97,6 +96,7 @@ def part(number):
 
     job = riftmesh.current_job()
     (job.output / "name").write_text(str(number))
+    print((job.input / "data").stat().st_ino)
     return numpy.full(3, numpy.memmap(job.input / "data", mode="r")[number])
 
 
@@ -115,8 +115,6 @@ def train():
         return (job.state / "epoch").read_text(), job.attempt, job.slots
     (job.state / "epoch").write_text("saved")
     assert job.checkpoint()
-    # A program that is killed leaves no state of its own.
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     (job.state / "epoch").write_text("torn")
     time.sleep(600)
 

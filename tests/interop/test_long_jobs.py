@@ -1,9 +1,11 @@
 """Long tasks outlive their workers and the quorum, and one task cannot spoil a machine."""
 
 import json
+import os
 import shutil
 import signal
 import sys
+import zlib
 
 import pytest
 from nodes import TIMEOUT_SECONDS, wait_for
@@ -124,11 +126,12 @@ def test_a_failure_keeps_its_files_its_code_its_state_and_every_log(cluster, tmp
     assert log_of(job) == 'first {"saved":true}\n\nriftmesh: the next attempt begins\nsecond\n'
 
 
-def test_a_write_that_the_time_limit_cuts_short_does_not_replace_the_checkpoint(cluster):
-    script = """
+@pytest.mark.parametrize("code", [0, 1, 143])
+def test_a_write_that_the_time_limit_cuts_short_does_not_replace_the_checkpoint(cluster, code):
+    script = f"""
     [ -e state/model ] && exec cat state/model
-    echo whole > state/model; echo '{"checkpoint": true}' >&3; read -r answer <&3
-    echo torn > state/model; exec sleep 600
+    echo whole > state/model; echo '{{"checkpoint": true}}' >&3; read -r answer <&3
+    trap 'exit {code}' TERM; echo torn > state/model; sleep 600 & wait
     """
     job = cluster.submit("shell", files={"run.sh": script.encode()}, time_limit=3, backoff=0)
     job.result(TIMEOUT_SECONDS)
@@ -169,3 +172,13 @@ def test_members_that_change_a_shared_input_do_not_see_each_others_changes(clust
     script = b'echo x >> input/data; sleep 0.5; echo "{\\"result\\": $(wc -c < input/data)}" >&3'
     sizes = cluster.map("shell", range(4), files={"run.sh": script, "data": bytes(2 << 20)})
     assert list(sizes) == [(2 << 20) + 2] * 4
+
+
+def test_a_large_input_lies_once_on_a_worker(cluster, module_launcher):
+    def blob_bytes():
+        folders = (it.parent for it in module_launcher.directory.glob("*/work") if any(it.glob("program-*")))
+        return sum(file.stat().st_size for folder in folders for file in folder.glob("blobs/*/*"))
+
+    data, before = os.urandom(64 << 20), blob_bytes()
+    assert list(cluster.executor().map(zlib.crc32, [data] * 2)) == [zlib.crc32(data)] * 2
+    assert blob_bytes() - before < len(data) / 2

@@ -31,6 +31,28 @@ def test_a_hundred_members_read_one_input_and_a_job_reduces_them(cluster):
     whole = gathered(cluster, parts)
     assert numpy.array_equal(whole["results"], [[byte] * 3 for byte in data[:100]])
     assert whole["files"] == {f"{number}/name": str(number) for number in range(100)}
+    assert "".join(parts.member(0).logs()) == "".join(parts.member(99).logs()), "they have read different copies"
+
+
+def test_a_source_is_kept_until_the_job_that_reads_it_has_ended(cluster, tmp_path):
+    gate = cluster.submit("gate", {"path": tmp_path / "gate"})
+    source = cluster.submit("same", {"value": 7}, keep=2)
+    reader = cluster.submit("gather", input_from=source, after=[gate], attempts=1)
+    source.result(TIMEOUT_SECONDS)
+    unread = cluster.submit("same", {"value": 8}, keep=2).id
+    wait_for("the expiry", lambda: unread not in [job["id"] for job in cluster.jobs()])
+    (tmp_path / "gate").touch()
+    assert reader.result(TIMEOUT_SECONDS)["results"] == [7]
+
+
+def test_files_are_fetched_beside_a_result_that_no_answer_has_room_for(cluster, tmp_path):
+    def write():
+        for name in "ab":
+            (riftmesh.current_job().output / name).write_text(name)
+        return bytes(13 << 20)
+
+    paths = cluster.executor().submit(write).fetch(tmp_path)
+    assert [path.read_text() for path in paths] == ["a", "b"]
 
 
 def test_sources_come_in_their_order_and_into_their_folders(cluster):

@@ -23,6 +23,8 @@ pub struct BlobFetch<'a> {
     pub silence: Duration,
     /// A larger blob is refused before any of it is stored.
     pub bytes_max: u64,
+    /// False for a file that is soon deleted again, and so need never reach the disk.
+    pub is_kept: bool,
 }
 
 impl<'a> BlobFetch<'a> {
@@ -33,6 +35,7 @@ impl<'a> BlobFetch<'a> {
             into,
             silence,
             bytes_max: BLOB_BYTES_MAX,
+            is_kept: true,
         }
     }
 
@@ -97,9 +100,7 @@ impl BlobSink {
         let flushed = self.file.flush().await.map_err(local(&self.partial));
         let (length, found) = (self.length(), BlobHash(*self.hasher.finalize().as_bytes()));
         let stored = match received.and(flushed) {
-            Ok(()) if found == fetch.hash => {
-                self.store(fetch.into).await.map_err(local(fetch.into))
-            }
+            Ok(()) if found == fetch.hash => self.store(fetch).await.map_err(local(fetch.into)),
             Ok(()) => Err(CallError::Corrupt {
                 target: peer,
                 reason: format!(
@@ -116,10 +117,13 @@ impl BlobSink {
         stored.map(|()| length)
     }
 
-    async fn store(&self, into: &Path) -> io::Result<()> {
+    async fn store(&self, fetch: &BlobFetch<'_>) -> io::Result<()> {
+        if !fetch.is_kept {
+            return tokio::fs::rename(&self.partial, fetch.into).await;
+        }
         self.file.sync_all().await?;
-        tokio::fs::rename(&self.partial, into).await?;
-        File::open(folder_of(into)).await?.sync_all().await
+        tokio::fs::rename(&self.partial, fetch.into).await?;
+        File::open(folder_of(fetch.into)).await?.sync_all().await
     }
 }
 

@@ -20,14 +20,10 @@ pub fn login_line(ask: &AskArgs, named: Option<&str>, key: &ApiKey) -> anyhow::R
     let given = ask.access.login(Vec::new()).authority;
     let mut pem = given.or_else(|| saved?.authority.clone());
     let mut addresses = named.map(parse).transpose()?;
+    let certificate = || client.get::<CertificateAnswer>("/v1/certificate");
     if is_https(&asked) {
         addresses.get_or_insert(asked);
-    } else if client
-        .get::<CertificateAnswer>("/v1/certificate")?
-        .answer
-        .api_expires
-        .is_some()
-    {
+    } else if certificate()?.answer.api_expires.is_some() {
         ensure!(
             addresses.is_some(),
             "--api must give the names in the voters' --api-cert"
@@ -61,15 +57,11 @@ fn listeners(client: &ApiClient) -> anyhow::Result<Vec<String>> {
         if api.ip().is_unspecified() {
             api.set_ip(voter.address.parse::<SocketAddr>().ok()?.ip());
         }
-        Some(
-            match options["api_names"][0]
-                .as_str()
-                .filter(|name| !name.contains([':', '*']))
-            {
-                Some(name) => format!("https://{name}:{}", api.port()),
-                None => format!("https://{api}"),
-            },
-        )
+        let name = options["api_names"][0].as_str();
+        Some(match name.filter(|name| !name.contains([':', '*'])) {
+            Some(name) => format!("https://{name}:{}", api.port()),
+            None => format!("https://{api}"),
+        })
     }));
     ensure!(!found.is_empty(), "no voter runs with --api");
     Ok(found)

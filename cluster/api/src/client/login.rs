@@ -30,11 +30,8 @@ impl LoginToken {
     pub fn to_text(&self) -> String {
         let roots = self.authority.iter().flat_map(|roots| &roots.0);
         let roots = Vec::from_iter(roots.map(|der| der.to_vec()));
-        let sealed = seal(
-            MAGIC,
-            VERSION,
-            &encode(&(&self.addresses, &self.key, roots)),
-        );
+        let payload = encode(&(&self.addresses, &self.key, roots));
+        let sealed = seal(MAGIC, VERSION, &payload);
         format!("{LOGIN_PREFIX}{}", BASE64URL_NOPAD.encode(&sealed))
     }
 }
@@ -81,10 +78,8 @@ mod tests {
     fn golden_bytes() {
         let token: LoginToken = GOLDEN.parse().unwrap();
         assert_eq!(token.addresses, ["https://a:1"]);
-        assert_eq!(
-            token.key.to_text(),
-            format!("rmk_{:016x}_{}", 7, "01".repeat(32))
-        );
+        let key = format!("rmk_{:016x}_{}", 7, "01".repeat(32));
+        assert_eq!(token.key.to_text(), key);
         assert_eq!(token.authority.as_ref().unwrap().0[0].to_vec(), b"der");
         assert_eq!(token.to_text(), GOLDEN);
         assert!((0..GOLDEN.len()).all(|end| GOLDEN[..end].parse::<LoginToken>().is_err()));

@@ -2,6 +2,7 @@
 //! fetches the inputs of a job several at a time, and retries while their holders are away.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +80,8 @@ impl BlobAccess {
         blob.path.set_extension(extension);
         blob.download = Some((TempPath::try_from_path(&blob.path)?, permit));
         let _partial = TempPath::try_from_path(BlobFetch::partial_path(&blob.path))?;
-        let fetch = BlobFetch::new(hash, &blob.path, SILENCE_MAX);
+        let mut fetch = BlobFetch::new(hash, &blob.path, SILENCE_MAX);
+        fetch.is_kept = false;
         self.download(fetch, holders, &mut BTreeSet::new()).await?;
         Ok(blob)
     }
@@ -181,6 +183,27 @@ impl BlobAccess {
             pins,
             ..Obtained::default()
         })
+    }
+
+    /// Opens a tenant's file. For a reader that needs it only `once`, the download is not stored.
+    pub async fn open_private(
+        &self,
+        client: &NodeClient,
+        hash: BlobHash,
+        once: bool,
+    ) -> anyhow::Result<File> {
+        let places = &mut BTreeMap::new();
+        if once
+            && !self.store.contains(&hash)
+            && locate(client, None, &[hash], places).await.is_ok()
+            && let Some(place) = places.get(&hash)
+            && let Ok(blob) = self.borrow_blob(hash, &place.holders).await
+        {
+            return Ok(File::open(blob.path())?);
+        }
+        // Only this way waits for holders that are away.
+        let _obtained = self.obtain_private(client, &[hash]).await?;
+        Ok(File::open(self.store.path(&hash))?)
     }
 
     /// Obtains `networks` with their manifests, and the `optional` blobs that are available. The others are listed in

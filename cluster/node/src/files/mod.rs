@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 pub use self::download::BorrowedBlob;
 pub use self::recent::RecentFiles;
-pub use self::uploads::NewFiles;
+pub use self::uploads::{NewFiles, UNCOPIED};
 use crate::peers::gossip::SharedMesh;
 use crate::peers::protocol::Holder;
 

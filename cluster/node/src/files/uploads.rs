@@ -20,6 +20,8 @@ use crate::peers::protocol::files::{FileRequest, FileResponse};
 use crate::peers::protocol::{Request, Response};
 
 const FILES_AT_ONCE: usize = 512;
+pub const UNCOPIED: &str =
+    "no store has taken a second copy in time; `riftmesh data risk` shows their room";
 
 /// Files on this disk that the table does not know yet. They stay while this lives. Its methods block.
 pub struct NewFiles {
@@ -124,9 +126,7 @@ async fn wait_for_copies(
         {
             (blobs, end) = (left, Instant::now() + patience);
         } else if Instant::now() >= end {
-            let why =
-                "no store has taken a second copy in time; `riftmesh data risk` shows their room";
-            return Err(CallFailure::Unavailable(why.to_owned()));
+            return Err(CallFailure::Unavailable(UNCOPIED.to_owned()));
         }
     }
     Ok(())

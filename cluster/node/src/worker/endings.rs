@@ -189,12 +189,8 @@ mod tests {
             endings.push(job, token, Body::Task(TaskVerb::End { job, token, ending }));
         }
         endings.resume(session, [(JobId(3), FencingToken(3))].into_iter());
-        let sent = Vec::from_iter(
-            endings
-                .send()
-                .iter()
-                .map(|body| Vec::from_iter(body.to_string().split(' ').take(2)).join(" ")),
-        );
+        let start = |body: &Body| Vec::from_iter(body.to_string().split(' ').take(2)).join(" ");
+        let sent = Vec::from_iter(endings.send().iter().map(start));
         assert_eq!(sent, ["resume j1", "end j1", "resume j3"]);
         assert!(endings.resumes(FencingToken(3)));
     }

@@ -178,20 +178,21 @@ pub fn copy_file(
 }
 
 /// Writes the folder to `into`, which lies in `workspace`. It follows no link in there, and fails instead of
-/// overwriting a file. With `shared`, large files are links to those that other jobs use too.
+/// overwriting a file. With `shared`, large files are links to those that other jobs use too. `open` is told
+/// whether it fills such a file, after which no job needs the piece.
 pub fn unpack(
     manifest: &FolderManifest,
     workspace: &Path,
     into: &Path,
     shared: Option<&SharedUses>,
-    mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
+    open: impl Fn(&FolderPiece, bool) -> io::Result<File>,
 ) -> Result<(), FolderError> {
     let mut files: Vec<_> = manifest.files().iter().collect();
     // In the order of the stream, each piece is needed only once.
     files.sort_by_key(|file| file.offset);
     for file in files {
         let path = into.join(&file.name);
-        let fill = |to: &mut File| copy_file(manifest, file, &mut open, to);
+        let fill = |to: &mut File| copy_file(manifest, file, |piece| open(piece, true), to);
         if let Some(shared) = shared
             && shared.link(file, workspace, &path, fill)?
         {
@@ -199,7 +200,7 @@ pub fn unpack(
         }
         let created = create_file(workspace, &path, file.executable);
         let mut created = created.map_err(failed("create", &file.name))?;
-        copy_file(manifest, file, &mut open, &mut created)?;
+        copy_file(manifest, file, |piece| open(piece, false), &mut created)?;
     }
     for name in &manifest.layout().folders {
         open_folder(workspace, &into.join(name), true).map_err(failed("create", name))?;

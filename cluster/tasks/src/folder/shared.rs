@@ -20,7 +20,7 @@ use super::{FolderError, FolderFile};
 
 /// A smaller file is copied.
 const SHARED_BYTES_MIN: u64 = 1 << 20;
-const IDLE_MAX: Duration = Duration::from_secs(600);
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The tenant, the SHA-256, and whether the file may be run.
 type Key = (String, String, bool);
@@ -145,10 +145,9 @@ impl SharedUses {
         if is_linked {
             let number = shared.links.fetch_add(1, Ordering::Relaxed) + 1;
             let alone_as = (Arc::strong_count(&shared.links) == 1).then_some(number);
-            let (file, links) = (Arc::clone(&shared), Arc::clone(&shared.links));
             self.uses.lock().push(Link {
-                file,
-                links,
+                file: Arc::clone(&shared),
+                links: Arc::clone(&shared.links),
                 alone_as,
             });
         }

@@ -66,7 +66,7 @@ fn a_folder_survives_packing_and_damage_is_refused() {
     let manifest = packing.finish().unwrap();
     assert_eq!(manifest.pieces().len(), 2);
     let open = |piece: &FolderPiece| File::open(store.join(piece.hash.to_string()));
-    unpack(&manifest, store, &to, None, open).unwrap();
+    unpack(&manifest, store, &to, None, |piece, _| open(piece)).unwrap();
     assert!(fs::read(to.join("deep/large")).unwrap() == large);
     assert_eq!(fs::read(to.join("a")).unwrap(), b"small");
 
@@ -138,12 +138,8 @@ fn a_link_in_the_workspace_leads_neither_reading_nor_writing_out_of_it() {
     std::os::unix::fs::symlink(outside, workspace.join("job")).unwrap();
     let part = workspace.join("job/part");
     assert!(packer(workspace).add_job_folder(workspace, &part).is_err());
-    assert!(
-        unpack(&small(), workspace, &part, None, |_| File::open(
-            "/dev/null"
-        ))
-        .is_err()
-    );
+    let open = |_: &FolderPiece, _| File::open("/dev/null");
+    assert!(unpack(&small(), workspace, &part, None, open).is_err());
     assert_eq!(outside.join("part").read_dir().unwrap().count(), 0);
 }
 

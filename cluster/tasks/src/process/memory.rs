@@ -26,10 +26,8 @@ pub fn lower_priority(oom_score: u16) -> io::Result<()> {
     if !uses_linux() {
         return Ok(());
     }
-    match std::fs::read_to_string(OOM_SCORE_FILE)?
-        .trim()
-        .parse::<i32>()
-    {
+    let current = std::fs::read_to_string(OOM_SCORE_FILE)?;
+    match current.trim().parse::<i32>() {
         Ok(score) if score >= oom_score.into() => Ok(()),
         _ => std::fs::write(OOM_SCORE_FILE, oom_score.to_string()),
     }

@@ -128,22 +128,16 @@ mod tests {
             write(name, "a");
         }
         let sent = SentFiles::of(&workspace).unwrap();
-        for name in [
-            "edited",
-            "data/new",
-            "lab/__pycache__/code.pyc",
-            ".venv/pyvenv.cfg",
-        ] {
+        let caches = ["lab/__pycache__/code.pyc", ".venv/pyvenv.cfg"];
+        for name in ["edited", "data/new"].into_iter().chain(caches) {
             write(name, "b");
         }
         sent.keep_results().unwrap();
         let mut left = Vec::new();
         walk(&input, |path, _| left.push(path.to_owned()));
         left.sort();
-        assert_eq!(
-            left,
-            ["", "data", "data/new", "edited"].map(|name| input.join(name))
-        );
+        let results = ["", "data", "data/new", "edited"];
+        assert_eq!(left, results.map(|name| input.join(name)));
     }
 
     #[test]

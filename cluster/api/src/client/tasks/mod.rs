@@ -143,11 +143,8 @@ impl TaskClient {
         if let Some(index) = job.index {
             body["index"] = index.into();
         }
-        self.post(
-            &format!("/v1/tasks/{}/{verb}", job.id),
-            &body,
-            Duration::ZERO,
-        )
+        let path = format!("/v1/tasks/{}/{verb}", job.id);
+        self.post(&path, &body, Duration::ZERO)
     }
 
     /// Deletes a job or an array that has ended, with its results and files.

@@ -44,10 +44,8 @@ fn borders(files: &[(&str, u64)]) -> (Vec<bool>, usize) {
         let ends_group = usize::from(u16::from_le_bytes([a, b])).is_multiple_of(group);
         ends_group || is_large(index) || is_large(index + 1)
     });
-    let (ends, bytes) = (
-        Vec::from_iter(ends),
-        files.iter().map(|it| it.1).sum::<u64>(),
-    );
+    let ends = Vec::from_iter(ends);
+    let bytes: u64 = files.iter().map(|it| it.1).sum();
     let most = ends.iter().filter(|end| **end).count() as u64 + bytes / PIECE_BYTES as u64 + 1;
     // A worker joins this folder with other inputs, under the same limit.
     if most > FOLDER_PARTS_MAX as u64 / 4 {
@@ -404,9 +402,7 @@ mod tests {
         ends.remove(0);
         (files[9].1, ends[8], ends[9]) = (LARGE_BYTES, true, true);
         assert_eq!(borders(&files), (ends, PIECE_BYTES));
-        assert_eq!(
-            borders(&of_size(LARGE_BYTES)),
-            (vec![false; 5_000], UPLOAD_BYTES_MAX)
-        );
+        let none = (vec![false; 5_000], UPLOAD_BYTES_MAX);
+        assert_eq!(borders(&of_size(LARGE_BYTES)), none);
     }
 }

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use riftmesh_base::BlobHash;
@@ -17,11 +18,14 @@ use riftmesh_tasks::log::TaskLog;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use super::outputs::{pack_folder, persist, store_log};
+use super::outputs::{Awaited, pack_folder, persist, store_log};
 use super::{Attempt, Programs};
 use crate::files::NewFiles;
 use crate::peers::client::deadlines;
 use crate::worker::grant::WORK_DIR;
+
+/// The table forgets the files of a session that is lost, and nobody copies them until they are entered again.
+const ENTER_AGAIN: Duration = Duration::from_secs(15);
 
 /// A `state` folder as it was at one moment.
 pub struct StateCopy {
@@ -57,11 +61,8 @@ impl Programs {
         );
         let (workspace, work) = (attempt.workspace.clone(), self.config.dir.join(WORK_DIR));
         // A long job may have begun before an upgrade.
-        let level = self
-            .client
-            .level(10, deadlines::KEEPALIVE)
-            .await
-            .unwrap_or(attempt.level);
+        let level = self.client.level(10, deadlines::KEEPALIVE).await;
+        let level = level.unwrap_or(attempt.level);
         ensure!(
             level >= 10,
             "checkpoints need level 10; run `riftmesh cluster upgrade`"
@@ -114,12 +115,12 @@ impl Programs {
             log,
         });
         let publish = || async {
-            self.enter(attempt, &files).await?;
+            self.enter(attempt, &files, ENTER_AGAIN).await?;
             self.client.commit(save.clone()).await
         };
         let tell = |failure: &_| {
             attempt.tell(format_args!("the checkpoint waits to be stored: {failure}"))
         };
-        Ok(persist(true, tell, publish).await?)
+        Ok(persist(Awaited::All, tell, publish).await?)
     }
 }

@@ -1,5 +1,6 @@
 //! Fills a job's `input` and `state` folders, and writes its description.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek};
 use std::os::unix::fs::FileExt;
@@ -17,6 +18,7 @@ use riftmesh_tasks::process::Invocation;
 use riftmesh_tasks::process::project::{COMMAND_TASK, CommandParams, SentFiles};
 use serde::Serialize;
 use serde_json::value::RawValue;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::upstream::source_of;
@@ -27,6 +29,8 @@ use crate::worker::grant::WORK_DIR;
 /// The number of arrays whose items are cached, each for `ITEMS_LIFE`.
 pub const ARRAYS_KEPT: usize = 16;
 pub const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
+/// The pieces of a file of this size are downloaded as it is written, or it would lie on the disk twice.
+const STREAMED_BYTES_MIN: u64 = 64 << 20;
 
 /// The contents of `job.json`, and the line that a warm program gets.
 #[derive(Serialize)]
@@ -85,7 +89,7 @@ impl ArrayItems {
     }
 }
 
-type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
+type Open<'a> = &'a dyn Fn(&FolderPiece, bool) -> io::Result<File>;
 
 impl Programs {
     pub(super) async fn prepare(&self, attempt: &Attempt<'_>) -> anyhow::Result<PreparedProgram> {
@@ -132,6 +136,7 @@ impl Programs {
             let workspace = attempt.workspace.clone();
             sent = Some(spawn_blocking(move || SentFiles::of(&workspace)).await??);
         }
+        let sources = setup.inputs.iter().filter_map(source_of);
         let job = serde_json::to_vec(&JobDescription {
             id: setup.member.map_or(grant.job, |member| member.array),
             index,
@@ -141,13 +146,7 @@ impl Programs {
             token: grant.token,
             slots: grant.spec.needs.slots,
             result_bytes_max: attempt.result_bytes_max(),
-            input_from: Vec::from_iter(
-                setup
-                    .inputs
-                    .iter()
-                    .filter_map(source_of)
-                    .map(|it| it.to_string()),
-            ),
+            input_from: sources.map(|it| it.to_string()).collect(),
             params: serde_json::from_str(&grant.spec.payload)
                 .context("its parameters are not JSON")?,
             item,
@@ -168,7 +167,7 @@ impl Programs {
             let only = manifest.select(ITEMS_FILE, ITEMS_FILE)?;
             let read = self.read(only, move |only, open| {
                 let mut file = tempfile::tempfile_in(&work)?;
-                copy_file(only, &only.files()[0], open, &mut file)?;
+                copy_file(only, &only.files()[0], |it| open(it, false), &mut file)?;
                 file.rewind()?;
                 let (mut reader, mut ends, mut end) = (BufReader::new(&file), Vec::new(), 0);
                 while let length @ 1.. = reader.skip_until(b'\n')? {
@@ -207,16 +206,11 @@ impl Programs {
     ) -> anyhow::Result<()> {
         let (into, workspace) = (attempt.workspace.part(part), attempt.workspace.clone());
         let shared = (part == "input").then(|| Arc::clone(&attempt.shared));
-        self.read(manifest, move |manifest, open| {
-            Ok(unpack(
-                manifest,
-                workspace.folder(),
-                &into,
-                shared.as_deref(),
-                open,
-            )?)
-        })
-        .await
+        let write = move |manifest: &FolderManifest, open: Open<'_>| {
+            let shared = shared.as_deref();
+            Ok(unpack(manifest, workspace.folder(), &into, shared, open)?)
+        };
+        self.read(manifest, write).await
     }
 
     /// Downloads a folder's pieces, and lets `work` read them on a thread that may block.
@@ -225,19 +219,35 @@ impl Programs {
         manifest: FolderManifest,
         work: impl FnOnce(&FolderManifest, Open<'_>) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let mut pieces: Vec<_> = manifest.pieces().iter().map(|piece| piece.hash).collect();
-        pieces.sort_unstable();
-        pieces.dedup();
-        let obtained = self.blobs.obtain_private(&self.client, &pieces).await?;
+        let pieces = BTreeSet::from_iter(manifest.pieces().iter().map(|piece| piece.hash));
+        let mut early = pieces.clone();
+        let files = manifest.files().iter();
+        let large = files.filter(|file| file.bytes >= STREAMED_BYTES_MIN);
+        let ranges = large.flat_map(|file| manifest.ranges(file, 0..file.bytes));
+        for whole in ranges.filter(|it| it.bytes == it.piece.bytes) {
+            early.remove(&whole.piece.hash);
+        }
+        let early = Vec::from_iter(early);
+        let obtained = self.blobs.obtain_private(&self.client, &early).await?;
+        let (ask, mut asked) = mpsc::unbounded_channel();
         let read = spawn_blocking(move || {
             let obtained = obtained;
-            let open = |piece: &FolderPiece| {
-                let path = obtained.files.get(&piece.hash);
-                File::open(path.ok_or(io::ErrorKind::NotFound)?)
+            let open = |piece: &FolderPiece, once| {
+                if let Some(path) = obtained.files.get(&piece.hash) {
+                    return File::open(path);
+                }
+                // This fails once the job has stopped, and so ends the thread.
+                let (answer, file) = oneshot::channel();
+                ask.send((piece.hash, once, answer)).ok();
+                file.blocking_recv().map_err(io::Error::other)
             };
             work(&manifest, &open)
         });
-        let read = read.await?;
+        while let Some((hash, once, answer)) = asked.recv().await {
+            let file = self.blobs.open_private(&self.client, hash, once).await?;
+            answer.send(file).ok();
+        }
+        let (read, pieces) = (read.await?, Vec::from_iter(pieces));
         if let Err(error) = &read
             && let Some(FolderError::Damaged(_)) = error.downcast_ref()
             && let Some(&first) = pieces.first()

@@ -200,7 +200,11 @@ impl Programs {
             ending.exit_code = slot.program.exit_code.filter(|_| has_failed);
             ending.peak_mib = memory.peak.div_ceil(1 << 20).try_into().unwrap_or(u32::MAX);
         }
-        let ending = self.publish(&attempt, ending, leavings, signal).await;
+        let mut ending = self.publish(&attempt, ending, leavings, signal).await;
+        // The output may have a link to a shared input.
+        if ending.output.is_some() && attempt.shared.are_disturbed() {
+            ending = TaskResult::Cancelled.into();
+        }
         self.put_back(slot, has_used_files).await;
         Ok(ending)
     }
@@ -261,9 +265,7 @@ impl Attempt<'_> {
             let kept = spawn_blocking(move || sent.keep_results()).await?;
             kept.context("cannot collect the command's results")?;
         }
-        Ok(self
-            .workspace
-            .has_files(name)
-            .then(|| self.workspace.part(name)))
+        let workspace = &self.workspace;
+        Ok(workspace.has_files(name).then(|| workspace.part(name)))
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::checkpoints::Latest;
 use super::{Attempt, Programs};
-use crate::files::NewFiles;
+use crate::files::{NewFiles, UNCOPIED};
 use crate::worker::grant::GrantSignal;
 
 /// The time after which one try gives up waiting for the next of a job's files to be copied.
@@ -89,26 +89,38 @@ fn is_long(log: &TaskLog) -> bool {
     log.end() > LOG_TEXT_BYTES_MAX as u64
 }
 
-/// True if the cluster would refuse the same files at any later time too.
-fn is_final(failure: &CallFailure) -> bool {
-    matches!(
-        failure,
-        CallFailure::Refused(Refusal::Invalid(_) | Refusal::Unknown(_))
-    )
+/// The failures after which a call is made again.
+#[derive(Clone, Copy)]
+pub enum Awaited {
+    None,
+    /// Those that pass once the cluster answers and has given the lease back. A failure's evidence is worth that.
+    Outages,
+    /// Also a lack of room. Doing finished or saved work again would repeat its effects and make no room.
+    All,
 }
 
-/// Makes a call. If it `waits`, as for finished work or a saved state, it goes on until it succeeds or fails for good,
-/// because doing that work again would repeat its effects and make no room.
-/// `tell` gets the first failure that it waits out.
+impl Awaited {
+    fn covers(self, failure: &CallFailure) -> bool {
+        match (self, failure) {
+            (Self::None, _) => false,
+            (_, CallFailure::Refused(Refusal::Invalid(_) | Refusal::Unknown(_))) => false,
+            (Self::Outages, CallFailure::Refused(it)) => matches!(it, Refusal::Fenced { .. }),
+            (Self::Outages, CallFailure::Unavailable(why)) => why != UNCOPIED,
+            _ => true,
+        }
+    }
+}
+
+/// Makes a call until it succeeds or fails for good. `tell` gets the first failure that it waits out.
 pub async fn persist<T, F: Future<Output = Result<T, CallFailure>>>(
-    waits: bool,
+    waits: Awaited,
     tell: impl Fn(&CallFailure),
     call: impl Fn() -> F,
 ) -> Result<T, CallFailure> {
     let mut is_told = false;
     loop {
         match call().await {
-            Err(failure) if waits && !is_final(&failure) => {
+            Err(failure) if waits.covers(&failure) => {
                 if !std::mem::replace(&mut is_told, true) {
                     tell(&failure);
                 }
@@ -134,24 +146,29 @@ impl Programs {
         if !is_long(&printed) && leavings.output.is_none() && !has_state {
             return ending;
         }
-        let (is_done, may_lack_files) = (
-            matches!(ending.result, TaskResult::Done(_)),
-            leavings.may_lack_files,
-        );
+        let is_done = matches!(ending.result, TaskResult::Done(_));
+        let may_lack_files = leavings.may_lack_files;
         // A job that was stopped by its cancellation still stores its log.
+        let has_only_log = ending.result == TaskResult::Cancelled && !has_state;
         let ends_wait = |signal: &GrantSignal| {
             matches!(signal, GrantSignal::Leaving(_))
-                || ((is_done || has_state) && *signal == GrantSignal::Over)
+                || (!has_only_log && *signal == GrantSignal::Over)
+        };
+        let waits = match (has_only_log, is_done || has_state) {
+            (true, _) => Awaited::None,
+            (_, true) => Awaited::All,
+            _ => Awaited::Outages,
         };
         let storing = async {
             let has_evidence = !is_done && leavings.output.is_some();
-            let waits = is_done || (has_state && !has_evidence);
-            match self.store(attempt, waits, leavings.clone()).await {
+            let first = has_evidence.then_some(Awaited::Outages);
+            let stored = self.store(attempt, first.unwrap_or(waits), leavings.clone());
+            match stored.await {
                 // The state and the log matter more than a failure's other files.
                 Err(error) if has_evidence => {
                     leavings.output = None;
                     attempt.tell(format_args!("cannot keep the attempt's files: {error:#}"));
-                    self.store(attempt, has_state, leavings).await
+                    self.store(attempt, waits, leavings).await
                 }
                 stored => stored,
             }
@@ -191,13 +208,12 @@ impl Programs {
     async fn store(
         &self,
         attempt: &Attempt<'_>,
-        waits: bool,
+        waits: Awaited,
         leavings: Leavings,
     ) -> anyhow::Result<StoredLeavings> {
-        let is_done = leavings.state.is_none() && leavings.checkpoint.is_none();
-        let how = if is_done { "is done" } else { "has stopped" };
         let tell = |failure: &CallFailure| {
-            let text = format!("the job {how}, and waits until its files are stored: {failure}");
+            let text =
+                format!("the job has ended, and waits until its files are stored: {failure}");
             tracing::warn!(job = %attempt.grant.job, "{text}");
             attempt.tell(text);
         };
@@ -219,7 +235,7 @@ impl Programs {
             Ok(StoredLeavings { output, state, log })
         });
         let (stored, files) = stored.await?;
-        persist(waits, tell, || self.enter(attempt, &files)).await?;
+        persist(waits, tell, || self.enter(attempt, &files, COPY_PATIENCE)).await?;
         Ok(stored)
     }
 
@@ -228,10 +244,11 @@ impl Programs {
         &self,
         attempt: &Attempt<'_>,
         files: &NewFiles,
+        patience: Duration,
     ) -> Result<(), CallFailure> {
         let (job, token) = (attempt.grant.job, attempt.grant.token);
         let by = Uploader::Attempt { job, token };
-        files.publish(&self.client, by, false, COPY_PATIENCE).await
+        files.publish(&self.client, by, false, patience).await
     }
 }
 
@@ -242,23 +259,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_job_that_is_done_waits_for_room() {
+    async fn only_finished_work_waits_for_room() {
         let full = || CallFailure::Refused(Refusal::Conflict(String::new()));
-        let uncopied = || CallFailure::Unavailable(String::new());
+        let uncopied = || CallFailure::Unavailable(UNCOPIED.to_owned());
+        let away = || CallFailure::Unavailable(String::new());
         let invalid = || CallFailure::Refused(Refusal::Invalid(String::new()));
         let cases = [
-            (true, full as fn() -> CallFailure, true),
-            (true, uncopied, true),
-            (true, invalid, false),
-            (false, uncopied, false),
+            (Awaited::All, full as fn() -> CallFailure, true),
+            (Awaited::All, uncopied, true),
+            (Awaited::All, invalid, false),
+            (Awaited::Outages, uncopied, false),
+            (Awaited::Outages, away, true),
         ];
-        for (is_done, failure, is_stored) in cases {
+        for (waits, failure, is_stored) in cases {
             let calls = Cell::new(0);
             let call = || {
                 calls.set(calls.get() + 1);
                 std::future::ready((calls.get() == 100).ok_or_else(failure))
             };
-            assert_eq!(persist(is_done, |_| (), call).await.is_ok(), is_stored);
+            assert_eq!(persist(waits, |_| (), call).await.is_ok(), is_stored);
             assert_eq!(calls.get(), if is_stored { 100 } else { 1 });
         }
     }

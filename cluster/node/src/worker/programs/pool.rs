@@ -56,7 +56,8 @@ struct Surroundings {
     /// The names of the GPUs that it sees.
     gpus: Vec<String>,
     slots: u16,
-    has_memory_limit: bool,
+    /// A process may still hold what an earlier job was allowed to use.
+    memory_mib: u32,
 }
 
 /// A reaper for the jobs of one task that have the same surroundings.
@@ -98,7 +99,7 @@ impl Programs {
             tenant: spec.tenant().to_owned(),
             gpus: if sees_gpus { gpus } else { Vec::new() },
             slots: spec.needs.slots,
-            has_memory_limit: spec.task_needs().memory_mib > 0,
+            memory_mib: spec.task_needs().memory_mib,
         };
         let idle = self.idle.lock().get_mut(task).and_then(|idle| {
             let suits = |slot: &PooledSlot| slot.surroundings == surroundings;
@@ -286,7 +287,7 @@ impl Programs {
             env,
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
             allowed,
-            oom_score: if surroundings.has_memory_limit {
+            oom_score: if surroundings.memory_mib > 0 {
                 OOM_SCORE_LIMITED
             } else {
                 OOM_SCORE_UNLIMITED

@@ -93,11 +93,8 @@ impl Programs {
                 has_result || files.has_folder(""),
                 "{source} has left no output files"
             );
-            parts.push(place(
-                &files,
-                input,
-                input.into.as_deref().unwrap_or_default(),
-            )?);
+            let into = input.into.as_deref().unwrap_or_default();
+            parts.push(place(&files, input, into)?);
         }
         Ok(parts)
     }
@@ -127,10 +124,8 @@ impl Programs {
         input: &TaskInput,
         mut members: Vec<Arc<MemberEnding>>,
     ) -> anyhow::Result<()> {
-        let (only, into) = (
-            results.source.index,
-            input.into.as_deref().unwrap_or_default(),
-        );
+        let only = results.source.index;
+        let into = input.into.as_deref().unwrap_or_default();
         members.retain(|it| {
             it.phase == JobPhase::Done && only.is_none_or(|only| only == u64::from(it.index))
         });
@@ -197,9 +192,8 @@ impl Results<'_> {
             return Ok(());
         }
         let (workspace, file) = (self.attempt.workspace.clone(), self.file.take());
-        let path = workspace
-            .part(RESULTS)
-            .join(format!("{}.jsonl", self.source));
+        let name = format!("{}.jsonl", self.source);
+        let path = workspace.part(RESULTS).join(name);
         let written = spawn_blocking(move || {
             let mut file =
                 file.map_or_else(|| create_file(workspace.folder(), &path, false), Ok)?;

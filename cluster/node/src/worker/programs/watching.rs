@@ -21,7 +21,6 @@ use crate::worker::supervisor::{JobPace, JobTurn, SAVE_MAX, Supervisor};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time from SIGTERM to SIGKILL for a job that has nothing to save.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-const KILLED_BY_SIGTERM: i32 = 128 + 15;
 /// At its time limit, a job has the inverse of this share of the limit to save its state.
 const OVERTIME_SHARE: u32 = 10;
 /// A job with fewer bytes than this is not blamed for a full disk.
@@ -101,9 +100,8 @@ impl Programs {
                     // Adding up many files takes long, and memory must not go unwatched for as long.
                     if trouble.is_none() && began >= measure_disk {
                         let began = Instant::now();
-                        trouble = self
-                            .check_disk(&program.workspace, settings.disk_limit)
-                            .await;
+                        let limit = settings.disk_limit;
+                        trouble = self.check_disk(&program.workspace, limit).await;
                         measure_disk = began + began.elapsed() * REST_FACTOR;
                     }
                     trouble.map(|why| (TaskResult::failed(why, true), Duration::ZERO))
@@ -124,15 +122,14 @@ impl Programs {
         };
         let task = job.granted.grant.spec.task.name().unwrap_or_default();
         let Some((result, grace)) = first_stop else {
-            return (
-                result_of(end, log, settings.is_confined().then_some(task)),
-                false,
-            );
+            let confined = settings.is_confined().then_some(task);
+            return (result_of(end, log, confined), false);
         };
         let is_preempted = result == TaskResult::Cancelled && grace == SAVE_MAX;
         // SIGTERM may have cut a write short. Only a task that knows no checkpoints is trusted to rename its files.
-        let is_trusted = is_preempted && task != COMMAND_TASK && checkpoints.borrow().is_none();
-        let is_whole = is_trusted || program.exit_code != Some(KILLED_BY_SIGTERM);
+        let is_trusted = is_preempted && task != COMMAND_TASK;
+        let is_whole =
+            checkpoints.borrow().is_none() && (is_trusted || program.exit_code.is_none());
         let may_save = is_whole && (is_preempted || result == TaskResult::TimedOut);
         match end {
             ProgramEnd::Done(json) if is_preempted => (TaskResult::Done(json), false),
