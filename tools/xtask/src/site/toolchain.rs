@@ -29,6 +29,9 @@ impl WasmToolchain {
         }
         let tools = root.join("target/tools");
         std::fs::create_dir_all(&tools)?;
+        // The lint and the tests of the site may both come here first.
+        let installing = std::fs::File::create(tools.join("rust.lock"))?;
+        installing.lock()?;
         let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
         let finished = prefix.join("installed");
         if !finished.exists() {
