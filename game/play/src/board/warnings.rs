@@ -169,15 +169,23 @@ fn by_choices(position: &Position, mover: Seat, lookahead: &mut Lookahead) -> Ve
     // The finder stops at one win, and ignores the turns with which a player ends the game for another.
     let mut slips = BTreeSet::new();
     for (action, next) in unclear {
-        let is_own = next.to_move() == Some(mover);
+        let (is_own, mut losses, mut can_avoid) =
+            (next.to_move() == Some(mover), Vec::new(), false);
         lookahead.find_turn(&mut TurnWalker::default(), &next, |_, end| {
             match end.outcome() {
-                Some(it) if is_own && it.winner != mover => slips.extend([(it.winner, it.rule)]),
-                Some(outcome) => note(action, outcome),
-                None => {}
+                Some(outcome) if is_own && outcome.winner != mover => losses.push(*outcome),
+                outcome => {
+                    outcome.inspect(|outcome| note(action, outcome));
+                    can_avoid = true;
+                }
             }
             None
         });
+        if can_avoid || !lookahead.is_complete() {
+            slips.extend(losses.iter().map(|it| (it.winner, it.rule)));
+        } else {
+            losses.iter().for_each(|outcome| note(action, outcome));
+        }
     }
     let ending = |((seat, rule), actions): (_, Vec<_>)| {
         let moves = notation::format_all(position, &actions);

@@ -99,9 +99,9 @@ export function networkButton(configuration, number, hash) {
 
 /**
  * Returns a reader that goes on where its last try has broken off. The server gives its reason only to such a request.
- * @type {(path: string) => ReadFile}
+ * @type {(path: string, isUnchanged: () => Promise<boolean>) => ReadFile}
  */
-function resuming(path) {
+function resuming(path, isUnchanged) {
   /** @type {Uint8Array<ArrayBuffer>[]} */
   const parts = [];
   let bytes = 0;
@@ -114,13 +114,15 @@ function resuming(path) {
       bytes += part.length;
     };
     await body?.pipeTo(new WritableStream({ write })).catch(throwNoAnswer);
+    if (status === 206 && !(await insist(isUnchanged, () => {}, { signal })))
+      throw new Error("a later attempt has replaced the file");
     return new Blob(parts);
   };
 }
 
-/** @type {(name: string, path: string) => HTMLElement} */
-export function fileButton(name, path) {
+/** @type {(name: string, path: string, isUnchanged: () => Promise<boolean>) => HTMLElement} */
+export function fileButton(name, path, isUnchanged) {
   const download = (/** @type {MouseEvent} */ click) =>
-    downloading(path, name.replace(/.*\//s, ""), resuming(path))(click);
+    downloading(path, name.replace(/.*\//s, ""), resuming(path, isUnchanged))(click);
   return button("Download", download, { "aria-label": `Download ${name}` });
 }

@@ -48,10 +48,13 @@ function fileList(task, folder, options) {
   const path = taskPath(task, "/files", { folder });
   /** @type {Source<StoredFile[]>} */
   const source = watch(`${path} at ${task.completed_at}`, HOURLY, () => call(path));
-  const download = (/** @type {StoredFile} */ { name, bytes }) =>
+  /** @type {(name: string, sha256: string) => Promise<boolean>} */
+  const isListed = async (name, sha256) =>
+    (await call(path)).some((/** @type {StoredFile} */ file) => file.name === name && file.sha256 === sha256);
+  const download = (/** @type {StoredFile} */ { name, bytes, sha256 }) =>
     bytes > DOWNLOAD_BYTES_MAX
       ? details("too large for a browser")
-      : fileButton(name, taskPath(task, "/file", { folder, name }));
+      : fileButton(name, taskPath(task, "/file", { folder, name }), () => isListed(name, sha256));
   const draw = (/** @type {StoredFile[]} */ files) =>
     table(
       ["File|text", "Size|number", ""],

@@ -223,6 +223,7 @@ export interface LogPage {
 export interface StoredFile {
   name: string;
   bytes: number;
+  sha256: string;
 }
 
 export interface Why {

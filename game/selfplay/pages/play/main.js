@@ -33,8 +33,10 @@ let requests = 0;
 let isOpening = false;
 /** What went wrong when a place was last opened. */
 let fault = "";
-/** @type {string | undefined} The link that has failed through no fault of its own. It stays in the address bar. */
+/** @type {string | undefined} The link that has failed through no fault of its own. */
 let failedLink;
+/** The place that was on the page then. The failed link stays in the address bar until that changes. */
+let linkAtFailure = "";
 let lastInput = "mouse";
 /** Identifies the step that was last shown, so that the focus moves only when a new one begins. */
 let shownStep = "";
@@ -68,7 +70,8 @@ function retryButton() {
 /** Keeps the place in the address bar. Some browsers refuse many changes in a row, so a refused one is repeated. */
 function writeAddress() {
   clearTimeout(addressTimer);
-  if (!current || isOpening || failedLink || location.href === toLink(current.place)) return;
+  if (!current || isOpening || location.href === toLink(current.place)) return;
+  if (failedLink && toLink(current.place) === linkAtFailure) return;
   addressTimer = setTimeout(writeAddress, 1000);
   try {
     history.replaceState(null, "", toLink(current.place));
@@ -134,8 +137,10 @@ async function open(place, { isNew, partial, closed } = {}) {
   const stopOpening = () => request === requests && markOpening(false);
   markOpening(true);
   closed?.addEventListener("abort", stopOpening);
-  const [table, error] = await load(place, partial).finally(stopOpening);
+  const loaded = load(place, partial).finally(stopOpening);
+  await Promise.allSettled([loaded]);
   if (request !== requests || closed?.aborted) return;
+  const [table, error] = await loaded;
   current?.close();
   current = table;
   failedLink = undefined;
@@ -161,7 +166,7 @@ async function openAddress(hash, { isNew } = {}) {
     await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { isNew, partial: true });
   } catch (error) {
     const isLinkSound = error instanceof ApiError && (error.status === 401 || error.status >= 500);
-    failedLink = isLinkSound ? hash : undefined;
+    [failedLink, linkAtFailure] = [isLinkSound ? hash : undefined, current ? toLink(current.place) : ""];
     markOpening(false);
     showFailure(error);
   }
