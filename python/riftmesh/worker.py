@@ -50,7 +50,7 @@ awaited: tuple[Any, Any] | None = None
 
 
 class Stopping(BaseException):
-    """Raised in a task when its job must stop. What it then writes to `state` is handed to the next attempt."""
+    """Raised in a task when its job must stop. To save once more, catch it, write `state` and call `checkpoint`."""
 
 
 class Fatal(Exception):
@@ -99,7 +99,7 @@ class RunningJob:
 
     @property
     def state(self) -> Path:
-        """The folder that the next attempt gets, as it was at the last checkpoint or at a stop."""
+        """The folder that the next attempt gets, as it was at the last checkpoint."""
         return self._folder / "state"
 
     def progress(self, done: int, total: int = 100) -> None:
@@ -345,3 +345,6 @@ def serve(function: Callable[..., Any], sources: Sources) -> None:
             # The node is busy with the answer meanwhile.
             os.chdir(home)
             sources.note_modules()
+    if _current is not None:
+        # The stop has interrupted a job, and perhaps a write. With this code the node keeps the last checkpoint.
+        sys.exit(128 + signal.SIGTERM)

@@ -96,7 +96,7 @@ def part(number):
 
     job = riftmesh.current_job()
     (job.output / "name").write_text(str(number))
-    print((job.input / "data").stat().st_ino)
+    assert (job.input / "data").stat().st_nlink > 1, "it has a copy of its own"
     return numpy.full(3, numpy.memmap(job.input / "data", mode="r")[number])
 
 
@@ -109,12 +109,14 @@ def gather(source=None, unpickle=False):
 
 @riftmesh.task("train")
 def train():
-    """Saves once and then hangs, so that only a checkpoint gets it any further."""
+    """Saves once, and then hangs in a write, as does its second attempt."""
     job = riftmesh.current_job()
     if (job.state / "epoch").exists():
-        return (job.state / "epoch").read_text(), job.attempt, job.slots
-    (job.state / "epoch").write_text("saved")
-    assert job.checkpoint()
+        if job.attempt > 2:
+            return (job.state / "epoch").read_text(), job.attempt, job.slots
+    else:
+        (job.state / "epoch").write_text("saved")
+        assert job.checkpoint()
     (job.state / "epoch").write_text("torn")
     time.sleep(600)
 

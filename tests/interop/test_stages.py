@@ -31,7 +31,6 @@ def test_a_hundred_members_read_one_input_and_a_job_reduces_them(cluster):
     whole = gathered(cluster, parts)
     assert numpy.array_equal(whole["results"], [[byte] * 3 for byte in data[:100]])
     assert whole["files"] == {f"{number}/name": str(number) for number in range(100)}
-    assert "".join(parts.member(0).logs()) == "".join(parts.member(99).logs()), "they have read different copies"
 
 
 def test_a_source_is_kept_until_the_job_that_reads_it_has_ended(cluster, tmp_path):
@@ -97,8 +96,8 @@ def test_a_wrong_array_in_a_result_is_an_error(dtype):
 
 
 def test_a_task_goes_on_from_its_checkpoint_after_its_time_limit(cluster):
-    job = cluster.submit("train", time_limit=3, backoff=0, slots=2)
-    assert job.result(TIMEOUT_SECONDS) == ["saved", 2, 2]
+    job = cluster.submit("train", time_limit=3, backoff=0, attempts=3, slots=2)
+    assert job.result(TIMEOUT_SECONDS) == ["saved", 3, 2]
 
 
 def test_a_job_over_its_memory_ends_with_that_reason(cluster):

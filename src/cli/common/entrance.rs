@@ -24,18 +24,14 @@ pub fn login_line(ask: &AskArgs, named: Option<&str>, key: &ApiKey) -> anyhow::R
     if is_https(&asked) {
         addresses.get_or_insert(asked);
     } else if certificate()?.answer.api_expires.is_some() {
-        ensure!(
-            addresses.is_some(),
-            "--api must give the names in the voters' --api-cert"
-        );
+        let why = "--api must give the names in the voters' --api-cert";
+        ensure!(addresses.is_some(), why);
     } else {
         pem = Some(client.get("/v1/authority/certificates")?.answer);
     }
     let addresses = addresses.map_or_else(|| listeners(&client), Ok)?;
-    ensure!(
-        is_https(&addresses),
-        "each address of --api begins with https://"
-    );
+    let why = "each address of --api begins with https://";
+    ensure!(is_https(&addresses), why);
     let authority = pem.map(|pem| TrustRoots::from_pem(&pem, "the authority"));
     let authority = authority.transpose().map_err(anyhow::Error::msg)?;
     let token = LoginToken {

@@ -115,18 +115,20 @@ async fn wait_for_copies(
     mut blobs: Vec<BlobHash>,
     patience: Duration,
 ) -> Result<(), CallFailure> {
-    let mut end = Instant::now() + patience;
+    let (mut end, mut outage) = (Instant::now() + patience, None);
     while !blobs.is_empty() {
         let request = FileRequest::Uncopied {
             blobs: blobs.clone(),
         };
         let answer = client.ask_patiently(Request::Files(request)).await;
+        let answer = answer.map_err(|failure| outage = Some(failure.to_string()));
         if let Ok(Response::Files(FileResponse::Uncopied(left))) = answer
             && left.len() < blobs.len()
         {
             (blobs, end) = (left, Instant::now() + patience);
         } else if Instant::now() >= end {
-            return Err(CallFailure::Unavailable(UNCOPIED.to_owned()));
+            let why = outage.unwrap_or_else(|| UNCOPIED.to_owned());
+            return Err(CallFailure::Unavailable(why));
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ use crate::peers::client::deadlines;
 use crate::worker::grant::WORK_DIR;
 
 /// The table forgets the files of a session that is lost, and nobody copies them until they are entered again.
-const ENTER_AGAIN: Duration = Duration::from_secs(15);
+const ENTER_AGAIN: Duration = Duration::from_secs(30);
 
 /// A `state` folder as it was at one moment.
 pub struct StateCopy {
@@ -55,10 +55,8 @@ impl Programs {
         &self,
         attempt: &Attempt<'_>,
     ) -> anyhow::Result<Arc<StateCopy>> {
-        ensure!(
-            !attempt.shared.are_disturbed(),
-            "another job has changed an input"
-        );
+        let is_disturbed = attempt.shared.are_disturbed();
+        ensure!(!is_disturbed, "another job has changed an input");
         let (workspace, work) = (attempt.workspace.clone(), self.config.dir.join(WORK_DIR));
         // A long job may have begun before an upgrade.
         let level = self.client.level(10, deadlines::KEEPALIVE).await;

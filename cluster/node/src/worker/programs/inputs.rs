@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures::future::OptionFuture;
 use riftmesh_api::tasks::{ITEM_BYTES_MAX, check_nesting};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
 use riftmesh_statemachine::task::ArrayMember;
@@ -165,7 +166,7 @@ impl Programs {
         if manifest.file(ITEMS_FILE).is_some() {
             let work = self.config.dir.join(WORK_DIR);
             let only = manifest.select(ITEMS_FILE, ITEMS_FILE)?;
-            let read = self.read(only, move |only, open| {
+            let read = self.read(only, false, move |only, open| {
                 let mut file = tempfile::tempfile_in(&work)?;
                 copy_file(only, &only.files()[0], |it| open(it, false), &mut file)?;
                 file.rewind()?;
@@ -210,26 +211,28 @@ impl Programs {
             let shared = shared.as_deref();
             Ok(unpack(manifest, workspace.folder(), &into, shared, open)?)
         };
-        self.read(manifest, write).await
+        self.read(manifest, part == "input", write).await
     }
 
     /// Downloads a folder's pieces, and lets `work` read them on a thread that may block.
     async fn read<T: Send + 'static>(
         &self,
         manifest: FolderManifest,
+        may_stream: bool,
         work: impl FnOnce(&FolderManifest, Open<'_>) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
         let pieces = BTreeSet::from_iter(manifest.pieces().iter().map(|piece| piece.hash));
         let mut early = pieces.clone();
         let files = manifest.files().iter();
-        let large = files.filter(|file| file.bytes >= STREAMED_BYTES_MIN);
+        let large = files.filter(|file| may_stream && file.bytes >= STREAMED_BYTES_MIN);
         let ranges = large.flat_map(|file| manifest.ranges(file, 0..file.bytes));
         for whole in ranges.filter(|it| it.bytes == it.piece.bytes) {
             early.remove(&whole.piece.hash);
         }
-        let early = Vec::from_iter(early);
+        let turn = (early.len() < pieces.len()).then(|| self.streams.acquire());
+        let (_turn, early) = (OptionFuture::from(turn).await, Vec::from_iter(early));
         let obtained = self.blobs.obtain_private(&self.client, &early).await?;
-        let (ask, mut asked) = mpsc::unbounded_channel();
+        let (ask, mut asked) = mpsc::channel(1);
         let read = spawn_blocking(move || {
             let obtained = obtained;
             let open = |piece: &FolderPiece, once| {
@@ -238,7 +241,7 @@ impl Programs {
                 }
                 // This fails once the job has stopped, and so ends the thread.
                 let (answer, file) = oneshot::channel();
-                ask.send((piece.hash, once, answer)).ok();
+                ask.blocking_send((piece.hash, once, answer)).ok();
                 file.blocking_recv().map_err(io::Error::other)
             };
             work(&manifest, &open)

@@ -25,7 +25,7 @@ use riftmesh_tasks::log::{OpenLog, RunningLogs};
 use riftmesh_tasks::process::project::SentFiles;
 use riftmesh_tasks::process::{MemoryWatch, ProcessTable, Workspace, can_confine, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -60,6 +60,8 @@ pub struct Programs {
     opened: AtomicU64,
     arrays: RecentFiles<ArrayItems>,
     shared: Arc<SharedInputs>,
+    /// A streamed input holds a blocking thread while its downloads need others, so they must not take them all.
+    streams: Semaphore,
     /// The caches that programs have used. Each of their slots holds a reference.
     caches: Mutex<BTreeSet<Arc<PathBuf>>>,
     processes: ProcessTable,
@@ -89,6 +91,7 @@ impl Programs {
         Self {
             arrays: RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE),
             shared: SharedInputs::new(config.dir.join(WORK_DIR)),
+            streams: Semaphore::new(32),
             caches: Mutex::default(),
             processes: ProcessTable::default(),
             config,
@@ -203,7 +206,7 @@ impl Programs {
         let mut ending = self.publish(&attempt, ending, leavings, signal).await;
         // The output may have a link to a shared input.
         if ending.output.is_some() && attempt.shared.are_disturbed() {
-            ending = TaskResult::Cancelled.into();
+            (ending.result, ending.output) = (TaskResult::Cancelled, None);
         }
         self.put_back(slot, has_used_files).await;
         Ok(ending)

@@ -89,10 +89,8 @@ impl Programs {
             {
                 files = others;
             }
-            ensure!(
-                has_result || files.has_folder(""),
-                "{source} has left no output files"
-            );
+            let has_any = has_result || files.has_folder("");
+            ensure!(has_any, "{source} has left no output files");
             let into = input.into.as_deref().unwrap_or_default();
             parts.push(place(&files, input, into)?);
         }

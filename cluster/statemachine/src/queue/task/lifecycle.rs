@@ -265,7 +265,7 @@ impl State {
             let longer = self.now() + Millis::from_secs(600) - until;
             self.queue.amend(job, |record| {
                 let setup = record.spec.setup.iter_mut();
-                setup.for_each(|it| it.keep = it.keep + longer);
+                setup.for_each(|it| it.keep += longer);
             });
         }
         // At level 9, the tenant with the most loses its oldest when the results lack room.
