@@ -50,7 +50,7 @@ function fileList(task, folder, options) {
   const source = watch(`${path} at ${task.completed_at}`, HOURLY, () => call(path));
   /** @type {(name: string, sha256: string) => Promise<boolean>} */
   const isListed = async (name, sha256) =>
-    (await call(path)).some((/** @type {StoredFile} */ file) => file.name === name && file.sha256 === sha256);
+    (await call(path)).answer.some((/** @type {StoredFile} */ file) => file.name === name && file.sha256 === sha256);
   const download = (/** @type {StoredFile} */ { name, bytes, sha256 }) =>
     bytes > DOWNLOAD_BYTES_MAX
       ? details("too large for a browser")
