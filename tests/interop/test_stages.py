@@ -34,9 +34,10 @@ def test_a_hundred_members_read_one_input_and_a_job_reduces_them(cluster):
 
 
 def test_a_source_is_kept_until_the_job_that_reads_it_has_ended(cluster, tmp_path):
-    gate = cluster.submit("gate", {"path": tmp_path / "gate"})
-    source = cluster.submit("same", {"value": 7}, keep=2)
+    start, gate = (cluster.submit("gate", {"path": tmp_path / name}) for name in ("start", "gate"))
+    source = cluster.submit("same", {"value": 7}, keep=2, after=[start])
     reader = cluster.submit("gather", input_from=source, after=[gate], attempts=1)
+    (tmp_path / "start").touch()
     source.result(TIMEOUT_SECONDS)
     unread = cluster.submit("same", {"value": 8}, keep=2).id
     wait_for("the expiry", lambda: unread not in [job["id"] for job in cluster.jobs()])
