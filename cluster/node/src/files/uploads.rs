@@ -125,7 +125,7 @@ async fn wait_for_copies(
         if let Ok(Response::Files(FileResponse::Uncopied(left))) = answer
             && left.len() < blobs.len()
         {
-            (blobs, end) = (left, Instant::now() + patience);
+            (blobs, end, outage) = (left, Instant::now() + patience, None);
         } else if Instant::now() >= end {
             let why = outage.unwrap_or_else(|| UNCOPIED.to_owned());
             return Err(CallFailure::Unavailable(why));
