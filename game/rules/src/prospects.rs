@@ -45,6 +45,17 @@ impl<const WORDS: usize> Walls<WORDS> {
         }
         Self::new(self.open, free, core, geometry)
     }
+
+    /// Returns the cells on which a marker seems to bring a pocket nearer: the gaps, and the neighbours of those
+    /// `landings` that have at most half of their sides open to the core. It is no bound, and only orders a search.
+    pub(crate) fn sites(&self, landings: &Rows<WORDS>, geometry: &Geometry) -> Rows<WORDS> {
+        let exposed = match geometry.board().is_hex() {
+            true => self.core.beside::<4>(geometry),
+            false => self.core.beside::<3>(geometry),
+        };
+        let nooks = self.open.and(landings).minus(&exposed);
+        nooks.beside::<1>(geometry).or(&self.gaps)
+    }
 }
 
 /// The landings of a turn's last move or capture after which the turn might still win.

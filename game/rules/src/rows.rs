@@ -65,8 +65,7 @@ impl<const WORDS: usize> Rows<WORDS> {
     /// Returns the squares from which a straight path of `steps` steps leads through cells of this set.
     pub(crate) fn clear_paths(&self, geometry: &Geometry, steps: usize) -> Self {
         (0..geometry.directions()).fold(Self::EMPTY, |starts, direction| {
-            let along = self.paths_along(geometry.step(direction), steps);
-            Self(from_fn(|word| starts.0[word] | along.0[word]))
+            starts.or(&self.paths_along(geometry.step(direction), steps))
         })
     }
 
@@ -129,6 +128,11 @@ impl<const WORDS: usize> Rows<WORDS> {
         Self(from_fn(|word| self.0[word] & other.0[word]))
     }
 
+    #[inline]
+    pub(crate) fn or(&self, other: &Self) -> Self {
+        Self(from_fn(|word| self.0[word] | other.0[word]))
+    }
+
     /// Calls `combine` for each word with the squares whose neighbour is in this set, for the eight directions from
     /// east over south-east to north-east.
     #[inline]
@@ -139,8 +143,8 @@ impl<const WORDS: usize> Rows<WORDS> {
         }))
     }
 
-    /// Returns the squares that have at least `COUNT`, 1 or 2, of their neighbours for regions in this set. They may
-    /// lie off the board.
+    /// Returns the squares that have at least `COUNT` of their neighbours for regions in this set. They may lie off the
+    /// board.
     #[inline]
     pub(crate) fn beside<const COUNT: usize>(&self, geometry: &Geometry) -> Self {
         if geometry.board().is_hex() {
@@ -219,11 +223,14 @@ impl<const WORDS: usize> Rows<WORDS> {
     }
 }
 
-/// Returns the bits that are set in at least `COUNT`, 1 or 2, of the `masks`.
+/// Returns the bits that are set in at least `COUNT` of the `masks`.
 #[inline]
 fn at_least<const COUNT: usize>(masks: &[u128]) -> u128 {
-    let add = |[one, two]: [u128; 2], mask: &u128| [one | mask, two | one & mask];
-    masks.iter().fold([0; 2], add)[COUNT - 1]
+    let add = |reached: [u128; COUNT], mask: &u128| {
+        let with_one_fewer = |at: usize| at.checked_sub(1).map_or(!0, |fewer| reached[fewer]);
+        from_fn(|at| reached[at] | with_one_fewer(at) & mask)
+    };
+    masks.iter().fold([0; COUNT], add)[COUNT - 1]
 }
 
 #[cfg(test)]

@@ -73,7 +73,13 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         let mut search = WinSearch {
             finder,
             capture_starts: self.capture_starts(most),
+            detours: None,
+            has_left_out: false,
         };
+        // The chains of a small board are few enough to be tried in any order.
+        if most > 2 && WORDS > 1 {
+            return search.wins_with_fewest_detours(self, &walls, most);
+        }
         // Short turns come first, before chains of captures use up the steps.
         most > 2 && search.wins(self, &walls, 2) || search.wins(self, &walls, most)
     }
@@ -101,15 +107,47 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
     }
 }
 
-/// The search of one position. A *segment* is a move or a capture.
+/// The search of one position. A *segment* is a move or a capture, and a *detour* is a segment that leaves its marker
+/// on none of the [sites](Walls::sites) of a wall.
 struct WinSearch<'a, const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     finder: &'a mut WinFinder,
     capture_starts: Rows<WORDS>,
+    /// The detours that the rest of the turn may make, if they are limited.
+    detours: Option<usize>,
+    /// True if that limit may have left a turn out.
+    has_left_out: bool,
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
     WinSearch<'_, WORDS, CELLS, RINGS>
 {
+    /// Like [`Self::wins`], but allows one more detour in each pass. On a large board, the chains after the first few
+    /// placements would use up all steps, and most chains that win build a wall on their way.
+    fn wins_with_fewest_detours(
+        &mut self,
+        state: &State<WORDS, CELLS, RINGS>,
+        walls: &Walls<WORDS>,
+        segments: usize,
+    ) -> bool {
+        // Short turns come first, but many markers can make even them too many.
+        let deadline = self.finder.deadline;
+        self.finder.deadline = self.finder.steps + self.finder.steps_max / 2;
+        if self.wins(state, walls, 2) {
+            return true;
+        }
+        self.finder.deadline = deadline;
+        for detours in 0.. {
+            (self.detours, self.has_left_out) = (Some(detours), false);
+            if self.wins(state, walls, segments) {
+                return true;
+            }
+            if !self.has_left_out || self.finder.steps >= self.finder.deadline {
+                break;
+            }
+        }
+        false
+    }
+
     /// True if the rest of the turn can win with at most this many more `segments`. `walls` has at least the markers of
     /// `state`.
     fn wins(
@@ -135,19 +173,46 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
         groups.any(|group| match origin(group[0]) {
             None => group.iter().any(|it| self.wins_after(state, *it, walls, 0)),
             Some(_) if segments == 0 => false,
-            Some(from) => {
-                let walls = walls.with_marker(from, state.geometry);
-                let prospect = state.prospect(&walls, 1);
-                let is_promising = |search: &Self, to| {
-                    prospect.includes(to, state.geometry)
-                        || segments > 1 && search.capture_starts.contains(to, state.geometry)
-                };
-                group.iter().any(|&action| {
-                    landing(action).is_some_and(|to| is_promising(self, to))
-                        && self.wins_after(state, action, &walls, segments - 1)
-                })
-            }
+            Some(from) => self.wins_by_moving(state, walls, segments, from, group),
         })
+    }
+
+    /// True if one of the `actions`, which are the segments that leave `from`, leads to a win.
+    fn wins_by_moving(
+        &mut self,
+        state: &State<WORDS, CELLS, RINGS>,
+        walls: &Walls<WORDS>,
+        segments: usize,
+        from: Cell,
+        actions: &[Action],
+    ) -> bool {
+        let (geometry, starts, allowed) = (state.geometry, self.capture_starts, self.detours);
+        if let Some(detours) = allowed {
+            let is_detour = !walls.sites(&starts, geometry).contains(from, geometry);
+            if is_detour && detours == 0 {
+                self.has_left_out = true;
+                return false;
+            }
+            self.detours = Some(detours - usize::from(is_detour));
+        }
+        let walls = walls.with_marker(from, geometry);
+        let prospect = state.prospect(&walls, 1);
+        let sites = (self.detours == Some(0)).then(|| walls.sites(&starts, geometry));
+        let is_promising = |search: &mut Self, to| {
+            if prospect.includes(to, geometry) {
+                return true;
+            }
+            let can_go_on = segments > 1 && starts.contains(to, geometry);
+            let is_left_out = can_go_on && sites.is_some_and(|it| !it.contains(to, geometry));
+            search.has_left_out |= is_left_out;
+            can_go_on && !is_left_out
+        };
+        let wins = actions.iter().any(|&action| {
+            landing(action).is_some_and(|to| is_promising(self, to))
+                && self.wins_after(state, action, &walls, segments - 1)
+        });
+        self.detours = allowed;
+        wins
     }
 
     fn wins_by_placing(
@@ -167,6 +232,15 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize>
             && self.wins_after(state, last, walls, segments)
         {
             return true;
+        }
+        if let Some(detours) = self.detours {
+            let sites = walls.sites(&self.capture_starts, state.geometry);
+            let is_detour = |action: &mut Action| {
+                landing(*action).is_some_and(|cell| !sites.contains(cell, state.geometry))
+            };
+            let later: Vec<_> = actions.extract_if(.., is_detour).collect();
+            self.has_left_out |= detours == 0;
+            actions.extend(later.into_iter().filter(|_| detours > 0));
         }
         let mut groups = actions.chunk_by(|a, b| landing(*a) == landing(*b));
         groups.any(|group| {

@@ -47,8 +47,8 @@ fn random_game(configuration: Configuration, rng: &mut TestRng) -> Vec<Position>
 #[test]
 fn the_finder_agrees_with_brute_force_in_every_phase() {
     let mut rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    // The positions with no win, and with one in up to one, two and more segments.
-    let mut counts = [0; 4];
+    // On small and on large boards, the positions with no win, and with one in up to one, two and more segments.
+    let mut counts = [[0; 4]; 2];
     for configuration in Configuration::ALL {
         let is_large = configuration.board().cells() > 64;
         let (games, last) = if is_large { (2, 40) } else { (6, 150) };
@@ -61,7 +61,8 @@ fn the_finder_agrees_with_brute_force_in_every_phase() {
             if steps == 0 {
                 continue;
             }
-            counts[fewest.map_or(0, |it| usize::from(it.clamp(1, 3)))] += 1;
+            let kind = fewest.map_or(0, |it| usize::from(it.clamp(1, 3)));
+            counts[usize::from(is_large)][kind] += 1;
             for most in [1, 2, u16::MAX] {
                 let is_found = WinFinder::new(most, u64::MAX).can_win(position);
                 let expected = fewest.is_some_and(|it| it <= most);
@@ -69,7 +70,8 @@ fn the_finder_agrees_with_brute_force_in_every_phase() {
             }
         }
     }
-    assert!(counts.iter().all(|count| *count >= 20), "{counts:?}");
+    let [small, large] = counts.map(|counts| counts.into_iter().min());
+    assert!(small >= Some(15) && large >= Some(2), "{counts:?}");
 }
 
 #[test]
@@ -89,5 +91,17 @@ fn a_wall_that_lacks_one_marker_is_found_in_few_steps() {
         let mut finder = WinFinder::new(1, u64::MAX);
         assert_eq!(finder.can_win(&position), wins, "{markers}");
         assert!(finder.steps() < 50, "{markers}: {}", finder.steps());
+    }
+}
+
+/// In the order of the cells, each of these takes over 20,000 steps.
+#[test]
+fn a_chain_that_builds_a_wall_on_a_large_board_is_found_in_few_steps() {
+    for text in [
+        "RR1;square19;2;A;2;RP;-;-;2:2+:0:0;0;69,2,1/66,0,0;46:222,176:21,292:22;1,159/50,158,216;6/",
+        "RR1;square19;2;A;1;RP;-;-;2:1+2+:0:0;0;66,3,3/66,0,0;105:222,133:21,180:211,306:2;101,113,248/0,19,234,360;17-18,37/",
+    ] {
+        let position = Position::parse(text, RuleOptions::default()).unwrap();
+        assert!(WinFinder::new(u16::MAX, 5_000).can_win(&position), "{text}");
     }
 }
