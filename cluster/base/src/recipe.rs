@@ -38,9 +38,9 @@ pub struct Recipe {
 pub enum Tactics {
     /// Only finished games are certain.
     Off,
-    /// The rules look for short winning turns, at the root and in the tree.
+    /// The rules look for short winning turns in the search, and briefly for longer ones around its final choice.
     Quick,
-    /// They also check the final choice against turns with chains of captures.
+    /// They examine the replies to all considered moves, and many more turns around the final choice.
     Thorough,
 }
 

@@ -53,14 +53,26 @@ pub trait Game: Clone {
     fn follow(&mut self, parent: &Self, action: Self::Action);
 }
 
+/// What a sifting looks for. Each kind includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scrutiny {
+    /// The mover's wins by short turns.
+    ShortWins,
+    /// Such wins of the next player.
+    ShortReplies,
+    /// The wins of both by turns of any length.
+    LongTurns,
+    /// The threats of the players after the next.
+    AllRivals,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub struct SiftLimits {
+    pub scrutiny: Scrutiny,
     /// The number of moves that are enough.
     pub wanted: usize,
     /// The most work, in actions that are played.
     pub steps: u64,
-    /// False if only short turns count.
-    pub is_thorough: bool,
     /// The most work for finding a win in two turns.
     pub forcing_steps: u64,
 }
@@ -68,11 +80,11 @@ pub struct SiftLimits {
 impl SiftLimits {
     const QUICK_STEPS: u64 = 4_000;
 
-    pub fn quick(wanted: usize) -> Self {
+    pub fn quick(scrutiny: Scrutiny, wanted: usize) -> Self {
         Self {
+            scrutiny,
             wanted,
             steps: Self::QUICK_STEPS,
-            is_thorough: false,
             forcing_steps: 0,
         }
     }
@@ -80,10 +92,8 @@ impl SiftLimits {
     /// Returns the limits for finding one move, with at least as many steps as a quick sifting has.
     pub fn thorough(steps: u64) -> Self {
         Self {
-            wanted: 1,
             steps: steps.max(Self::QUICK_STEPS),
-            is_thorough: true,
-            forcing_steps: 0,
+            ..Self::quick(Scrutiny::AllRivals, 1)
         }
     }
 }
@@ -93,7 +103,7 @@ impl SiftLimits {
 pub enum Sifted {
     /// None of the preferred moves was found to lose.
     Nothing,
-    /// A preferred move loses, and these were not found to.
+    /// A preferred move loses or leaves a later rival a win, and these were not found to.
     Safe(Vec<usize>),
     Winning(Vec<usize>),
     /// Every move loses.

@@ -27,7 +27,7 @@ pub mod turns;
 pub mod values;
 
 pub use evaluator::{Evaluation, Evaluator, Leaf, UniformEvaluator, run};
-pub use game::{Game, SiftLimits, Sifted};
+pub use game::{Game, Scrutiny, SiftLimits, Sifted};
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
 pub use riftmesh_base::Tactics;
 pub use riftmesh_base::game::SIMULATIONS_MAX;

@@ -4,7 +4,7 @@ use riftmesh_base::game::SIMULATIONS_MAX;
 use riftmesh_base::{Recipe, Tactics};
 use serde::{Deserialize, Serialize};
 
-use crate::{SiftLimits, ValueTransform};
+use crate::{Scrutiny, SiftLimits, ValueTransform};
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -21,7 +21,7 @@ impl SearchSettings {
         let tactics = match simulations {
             // Tactics and not the networks would decide such a match.
             0..4 => Tactics::Off,
-            // The final check would take several times as long as the search.
+            // A thorough final check would take several times as long as the search.
             4..32 => Tactics::Quick,
             32.. => Tactics::Thorough,
         };
@@ -130,11 +130,14 @@ impl GumbelSettings {
         }
     }
 
-    /// Returns the limits of a thorough check after this many `simulations`.
+    /// Returns the limits of the final check after this many `simulations`.
     pub fn final_check(&self, simulations: u32) -> SiftLimits {
         /// Looking for a win in two turns takes as long as several hundred simulations, so short searches do without.
         const FORCING_SIMULATIONS: u32 = 128;
         const FORCING_STEPS_PER_SIMULATION: u64 = 3_000;
+        if self.tactics != Tactics::Thorough {
+            return SiftLimits::quick(Scrutiny::LongTurns, 1);
+        }
         let mut limits = SiftLimits::thorough(self.check_steps);
         if self.forces_wins && simulations >= FORCING_SIMULATIONS {
             let steps = FORCING_STEPS_PER_SIMULATION * u64::from(simulations);

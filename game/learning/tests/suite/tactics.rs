@@ -3,7 +3,7 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_learning::decision::{Choice, Decision};
-use riftmesh_rules::{Action, Phase, Position, RuleOptions, Seat};
+use riftmesh_rules::{Action, Phase, Position, RuleOptions, Seat, WinFinder};
 use riftmesh_search::material::lead;
 use riftmesh_search::proofs::TurnGoal;
 use riftmesh_search::turns::is_between_turns;
@@ -94,6 +94,27 @@ fn the_policy_of_a_quick_search_holds_only_winning_moves() {
         assert_eq!(TurnGoal::Win.can_be_met(next.position()), Some(true));
         assert_eq!(outcome.move_values[index].unwrap()[0], 1.0);
     }
+}
+
+#[test]
+fn a_quick_search_takes_a_win_by_a_long_chain() {
+    let decision =
+        parse("RR1;square8;2;A;1;RP;-;-;2:1+2+:0:0;0;13,0,0/13,3,4;32:2211,58:111;61/39;/2-4,11");
+    let start = decision.position();
+    assert!(!WinFinder::new(2, u64::MAX).can_win(start));
+    let end = turn(start, Tactics::Quick, 4);
+    assert_eq!(TurnGoal::Win.is_met(start, &end), Some(true));
+}
+
+/// One more marker of the third player walls the corner 60 in.
+#[test]
+fn a_thorough_search_stops_the_player_after_the_next() {
+    let start = parse("RR1;hex8;3;A;1;RP;-;-;0::0:0;0;18,0,0/18,0,0/18,0,0;;//55,59;//");
+    let leaves_threat = |tactics| {
+        let end = turn(start.position(), tactics, 4);
+        WinFinder::new(u16::MAX, u64::MAX).threatens(&end, Seat(2))
+    };
+    assert!(leaves_threat(Tactics::Quick) && !leaves_threat(Tactics::Thorough));
 }
 
 /// The opponent needs one ring, and has four markers to land on. A quick search runs out of steps before it knows.

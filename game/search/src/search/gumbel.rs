@@ -10,14 +10,16 @@ use crate::halving::considered_visits;
 use crate::shortlist::Shortlist;
 use crate::transform::{TreeNodeView, argmax, highest};
 use crate::tree::{EdgeStatistics, NodeIndex, ROOT, is_allowed, is_open};
-use crate::{Algorithm, Evaluation, Game, GumbelSettings, RootBatching, SiftLimits, Sifted};
+use crate::{
+    Algorithm, Evaluation, Game, GumbelSettings, RootBatching, Scrutiny, SiftLimits, Sifted,
+};
 
 /// The budget of the first halving of a search that deepens. Each further one doubles the tree.
 const FIRST_BUDGET: u32 = 16;
-/// From this budget on, the count also follows the placements of the root, which takes as long as a dozen simulations.
-const WIDE_COUNT_SIMULATIONS: u32 = 32;
+/// From this budget on, the count also follows the placements of the root, which teaches the policy where to place.
+const WIDE_COUNT_SIMULATIONS: u32 = 16;
 /// The ends of turns that it may see for each simulation.
-const WIDE_COUNT_ENDINGS: u64 = 200;
+const WIDE_COUNT_ENDINGS: u64 = 40;
 
 thread_local! {
     /// All searches of a thread share this memory, so it stays in the processor's cache.
@@ -92,7 +94,12 @@ impl<G: Game> Search<G> {
         let width = budget.checked_div(settings.root_visits).unwrap_or(u32::MAX);
         let width = settings.considered_max.min(width.max(2));
         if settings.tactics != Tactics::Off && !self.is_won() {
-            self.sift(settings, SiftLimits::quick(width as usize));
+            // Examining the replies to all considered moves takes as long as a short search, which gains nothing by it.
+            let scrutiny = match settings.tactics {
+                Tactics::Thorough => Scrutiny::ShortReplies,
+                _ => Scrutiny::ShortWins,
+            };
+            self.sift(settings, SiftLimits::quick(scrutiny, width as usize));
         }
         let mut room = EdgeStatistics::default();
         let root = self.tree.view(ROOT, &mut room);
@@ -155,17 +162,14 @@ impl<G: Game> Search<G> {
         }
     }
 
-    /// Has the rules check the final choice, once: that of a thorough search, or of one that has refuted all its moves.
+    /// Has the rules check the final choice, once.
     pub(super) fn check_choice(&mut self) {
         if let Algorithm::Gumbel(settings) = self.algorithm
+            && settings.tactics != Tactics::Off
             && !(self.leaves.is_empty() || self.halving.is_checked || self.is_won())
         {
             self.halving.is_checked = true;
-            if settings.tactics == Tactics::Thorough {
-                self.sift(&settings, settings.final_check(self.simulations));
-            } else if !self.tree.logits(ROOT).iter().copied().any(is_open) {
-                self.sift(&settings, SiftLimits::quick(1));
-            }
+            self.sift(&settings, settings.final_check(self.simulations));
         }
     }
 
@@ -185,10 +189,18 @@ impl<G: Game> Search<G> {
         // A move that the tree has refuted is the last resort of the final choice, because it may only lose later.
         let is_refuted = |edge: &mut usize| root.visits[*edge] > 0 && root.q[*edge] <= 0.0;
         let refuted: Vec<_> = order.extract_if(.., is_refuted).collect();
-        if self.halving.is_checked {
-            order.extend(refuted);
+        let game = self.tree.game(ROOT);
+        let mut sifted = game.sift(&order, limits);
+        if self.halving.is_checked
+            && let Some(&best) = refuted.first()
+            && (order.is_empty() || matches!(sifted, Sifted::Lost { .. }))
+        {
+            sifted = match game.sift(&refuted, limits) {
+                Sifted::Nothing => Sifted::Safe(vec![best]),
+                sifted => sifted,
+            };
         }
-        match self.tree.game(ROOT).sift(&order, limits) {
+        match sifted {
             Sifted::Nothing => {
                 if let Some(best) = order.first() {
                     self.tree.set_open(ROOT, *best, true);

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
 mod common;
+mod final_check;
 mod goldens;
 mod graphs;
 mod invariants;
