@@ -53,16 +53,16 @@ pub trait Game: Clone {
     fn follow(&mut self, parent: &Self, action: Self::Action);
 }
 
-/// What a sifting looks for. Each kind includes those before it.
+/// The scrutiny says which wins [`Game::sift`] looks for. Each variant includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scrutiny {
-    /// The mover's wins by short turns.
+    /// It finds the mover's wins by short turns.
     ShortWins,
-    /// Such wins of the next player.
+    /// It finds such wins of the next player too.
     ShortReplies,
-    /// The wins of both by turns of any length.
+    /// It finds the wins of both by turns of any length.
     LongTurns,
-    /// The threats of the players after the next.
+    /// It also finds the short wins of the players after the next.
     AllRivals,
 }
 

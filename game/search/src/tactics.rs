@@ -108,7 +108,7 @@ impl Sieve {
         self.steps() < self.limits.steps
     }
 
-    /// Returns the first moves that win. `action` is known to.
+    /// Returns the first moves in `order` that win. The caller has proved that `action` wins.
     fn winning_moves(
         &mut self,
         position: &Position,
