@@ -16,7 +16,7 @@ use super::restrictions::{MoveRestrictions, narrow};
 use crate::decision::{Choice, Decision};
 use crate::net::cpu::CpuPrecision;
 
-/// With this many steps for each millisecond of a time limit, the final check adds at most about a quarter to it.
+/// With this many steps for each millisecond of a time limit, the final check seldom adds over a quarter to it.
 const CHECK_STEPS_PER_MS: u64 = 500;
 /// The scale of the noise of [`SearchEffort::varies`]. Self-play's scale of 1 would cost much strength.
 const NOISE_SCALE: f64 = 0.2;
