@@ -11,6 +11,8 @@ use crate::{Scrutiny, SiftLimits, Sifted};
 const ENDINGS: u64 = 2_000;
 /// The search for a turn that stops all rivals gets one in this many steps. Often there is none, which uses them all.
 const ALL_RIVALS_DIVISOR: u64 = 32;
+/// Once one move is proven to win, the search for a preferred move that wins too gets this many steps.
+const PREFERRED_WIN_STEPS: u64 = 30_000;
 
 /// Implements [`Game::sure_winner`](crate::Game::sure_winner). A search asks this of every position, so only turns with
 /// one move or capture count. Two cost as much time as they gain.
@@ -118,11 +120,14 @@ impl Sieve {
     ) -> Vec<usize> {
         let (mut proven, wanted) = (position.clone(), self.limits.wanted);
         proven.apply(action);
+        let deadline = self.limits.steps.min(self.steps() + PREFERRED_WIN_STEPS);
         let mut wins = |next: &Position| match next.outcome() {
             Some(outcome) => outcome.winner == self.seat,
             None => {
                 *next == proven
-                    || self.has_steps() && !is_between_turns(next) && self.finder.can_win(next)
+                    || self.steps() < deadline
+                        && !is_between_turns(next)
+                        && self.finder.can_win(next)
             }
         };
         let winning = order.iter().filter(|it| after(**it).iter().any(&mut wins));
