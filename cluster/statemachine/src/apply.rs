@@ -156,6 +156,7 @@ impl State {
                 configuration,
                 retention,
             } => self.retain(configuration, *retention),
+            Body::Untie { job } => self.untie(*job),
             Body::TrimArchive { through } => Ok(self.trim_archive(*through)),
             Body::Data {
                 configuration,

@@ -122,6 +122,7 @@ fn may_propose(worker: NodeId, body: &Body, is_own: impl Fn(SessionId) -> bool) 
         | Body::SubmitTasks { .. }
         | Body::Retain { .. }
         | Body::TrimArchive { .. }
+        | Body::Untie { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
         | Body::Trust(_) => false,

@@ -265,6 +265,11 @@ pub enum Body {
     },
     /// Needs level 9.
     Task(TaskVerb),
+    /// Lets any node take a planned job that waits for one node. Unlike a new job, it keeps its checkpoint. Any other
+    /// job stays as it is. Needs level 10.
+    Untie {
+        job: JobId,
+    },
 }
 
 impl Body {
@@ -291,7 +296,7 @@ impl Body {
     pub fn first_level(&self) -> u32 {
         match self {
             Self::Trust(TrustVerb::CreateToken(new)) if !added::is_default(&new.rights) => 10,
-            Self::Trust(TrustVerb::Allow { .. }) => 10,
+            Self::Trust(TrustVerb::Allow { .. }) | Self::Untie { .. } => 10,
             Self::Data {
                 verb: DataVerb::WriteOff(_),
                 ..
@@ -461,6 +466,7 @@ impl fmt::Display for Body {
             }
             Self::TrimArchive { through } => write!(f, "delete the archive up to batch {through}"),
             Self::Task(verb) => verb.fmt(f),
+            Self::Untie { job } => write!(f, "let any node take {job}"),
             Self::Tick => f.write_str("tick"),
             Self::DrainNode { node, grace: None } => write!(f, "drain {node}"),
             Self::UndrainNode { node } => write!(f, "stop draining {node}"),

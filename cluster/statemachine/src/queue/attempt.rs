@@ -282,6 +282,11 @@ impl State {
             return;
         }
         let watches_its_disk = self.has_level_9();
+        let has_several_gpus = |it: &Session| it.record.node == node && it.record.gpus() > 1;
+        // Such a worker rests the GPU that has failed, and the others go on.
+        let rests_one_gpu = matches!(end, AttemptEnd::Returned(Loss::NoDevice | Loss::Stalled))
+            && self.has_level_10()
+            && self.nodes.sessions.values().any(has_several_gpus);
         let record = self.attempts.nodes.entry(node).or_default();
         match end {
             AttemptEnd::Done => {
@@ -300,7 +305,7 @@ impl State {
                 // A missing input is not the node's fault, and a cooldown would outlast a full disk.
                 let is_excused =
                     *reason == Loss::MissingInput || (*reason == Loss::NoSpace && watches_its_disk);
-                if end.is_fault() && !is_excused {
+                if end.is_fault() && !is_excused && !rests_one_gpu {
                     self.record_fault(node, job, end);
                 }
             }

@@ -217,6 +217,7 @@ impl Reference {
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
             Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests this command"),
+            Body::Untie { .. } => unreachable!("`rentals.rs` tests this command"),
             Body::Task(_) => unreachable!("`arrays.rs` tests users' tasks"),
             Body::Files { .. } | Body::Retain { .. } | Body::TrimArchive { .. } => {
                 unreachable!("`files.rs` and `archive.rs` test these")

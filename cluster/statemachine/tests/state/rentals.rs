@@ -1,13 +1,15 @@
-//! What the state keeps of workers that joined with a token, left and were forgotten.
+//! Tests what the state keeps of workers that joined with a token and left, and what becomes of their jobs.
 
 use std::assert_matches;
 
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
-use riftmesh_base::{BlobHash, JoinTokenId, LogIndex, Millis, NodeId, Role, Seed};
+use riftmesh_base::{BlobHash, JobId, JoinTokenId, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::bounds::{CERTIFICATES_MAX, TOKEN_USES_MAX};
 use riftmesh_statemachine::command::{Loss, Origin, Sequence};
+use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::trust::{JoinFault, NewToken, Spend, TrustVerb};
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
@@ -190,4 +192,53 @@ fn a_voters_token_admits_each_id_with_one_key_and_records_no_certificate() {
     assert!(!admits(1, 2), "another key");
     assert!(admits(2, 1) && !admits(3, 1));
     assert!(!cluster.0.joined_with_token(rental(1)));
+}
+
+#[test]
+fn only_a_planned_job_that_waits_is_untied() {
+    let tied = "submit train hex8_2p labels=big+riftmesh.node=0000000000000002";
+    let (planned, own) = (format!("{tied} planned"), tied.to_owned());
+    let mut cluster = Cluster(state_at(10, &[&planned, &own]));
+    for (job, labels) in [(JobId(1), 1), (JobId(2), 2)] {
+        assert_eq!(cluster.reply(None, Body::Untie { job }), Reply::Done);
+        assert_eq!(
+            cluster.0.job_record(job).unwrap().terms.labels.len(),
+            labels
+        );
+    }
+    let unknown = cluster.reply(None, Body::Untie { job: JobId(3) });
+    assert_matches!(unknown, Reply::Refused(_));
+}
+
+#[test]
+fn the_faults_of_one_gpu_do_not_rest_a_machine_that_has_others() {
+    for (gpus, rests) in [(1, true), (2, false)] {
+        let lines = [
+            "admit n2 worker ; admit n3 worker ; open n3",
+            "submit self-play hex8_2p x=6",
+        ];
+        let (mut cluster, node) = (Cluster(state_at(10, &lines)), NodeId(2));
+        let mut offer = Offer::plain(6, true);
+        offer.abilities = Abilities::new(&JobKind::ALL, gpus);
+        let generation = 1;
+        cluster.reply(
+            None,
+            Body::OpenSession {
+                node,
+                generation,
+                offer,
+            },
+        );
+        let claim = Body::Claim {
+            session: cluster.0.node(node).unwrap().session.unwrap(),
+            kinds: JobKind::ALL.to_vec(),
+            jobs_max: 6,
+            ahead: Default::default(),
+        };
+        for granted in cluster.reply(None, claim).granted().unwrap() {
+            let (job, token, reason) = (granted.grant.job, granted.grant.token, Loss::NoDevice);
+            cluster.reply(None, Body::Release { job, token, reason });
+        }
+        assert_eq!(cluster.0.node_cooldown(node).is_some(), rests);
+    }
 }

@@ -22,6 +22,7 @@ pub const CPU_LABEL: &str = "riftmesh.cpu";
 /// The setting that holds the version of new networks. From level 9 on, its value decides who is granted jobs.
 pub const NETWORK_VERSION_KEY: &str = "learning.network-version";
 const RESERVED: &str = "riftmesh.";
+const NODE_PREFIX: &str = "riftmesh.node=";
 const MEMORY_PREFIX: &str = "riftmesh.memory-mib=";
 
 /// Returns the label of a worker whose tasks may reserve this much memory. It is no ability for the same reason as
@@ -32,7 +33,11 @@ pub fn memory_label(mib: u32) -> String {
 
 /// Returns a label that only the sessions of `node` imply, from level 8 on.
 pub fn node_label(node: NodeId) -> String {
-    format!("{RESERVED}node={node}")
+    format!("{NODE_PREFIX}{node}")
+}
+
+pub fn is_node_label(label: &str) -> bool {
+    label.starts_with(NODE_PREFIX)
 }
 
 /// A worker's abilities. The default describes a worker of the first release.

@@ -5,6 +5,7 @@ use riftmesh_base::{JobId, NodeId};
 
 use crate::bounds::ARCHIVE_OUTBOX_MAX;
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
+use crate::cluster::roster::abilities::is_node_label;
 use crate::effect::Effect;
 use crate::note::JobEvent;
 use crate::queue::job::table::estimated_bytes;
@@ -179,6 +180,21 @@ impl State {
             }
         }
         self.record_order(ordered_at, Ordered::Cancelled, vec![job]);
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn untie(&mut self, job: JobId) -> Replied {
+        let record = self.job(job)?;
+        let phase = record.state.phase();
+        if record.is_planned() && matches!(phase, JobPhase::Ready | JobPhase::Delayed) {
+            self.change_job(job, |record| {
+                record.terms.labels.retain(|label| !is_node_label(label));
+            });
+            // This wakes the workers that can take it now.
+            if phase == JobPhase::Ready {
+                self.effects.push(Effect::JobReady { job });
+            }
+        }
         Ok(Reply::Done)
     }
 

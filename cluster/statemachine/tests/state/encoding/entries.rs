@@ -199,6 +199,7 @@ fn the_learning_commands_of_level_10_keep_their_bytes() {
                 openings,
             }),
         },
+        Body::Untie { job: super::JOB },
     ];
     let mut text = String::new();
     for body in bodies {

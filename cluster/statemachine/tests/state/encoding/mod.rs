@@ -158,6 +158,7 @@ fn name(body: &Body) -> &'static str {
         Body::Task(_) => "Task",
         Body::Retain { .. } => "Retain",
         Body::TrimArchive { .. } => "TrimArchive",
+        Body::Untie { .. } => "Untie",
         Body::ReportTime { .. } => "ReportTime",
         Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
