@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use riftmesh_learning::{Backend, DeviceChoice};
+use riftmesh_learning::DeviceChoice;
 use riftmesh_selfplay::engine::command::HELP;
 use riftmesh_selfplay::engine::session::EngineSession;
 
@@ -41,7 +41,7 @@ fn parse_option(text: &str) -> Result<(String, String), &'static str> {
 pub fn run(args: &EngineArgs) -> anyhow::Result<Exit> {
     let mut session = EngineSession::new(
         load_models(&args.models)?,
-        Backend::resolve(args.device)?.self_test()?,
+        crate::cli::common::devices::tested(args.device)?,
         &print_line,
     );
     for (name, value) in &args.options {

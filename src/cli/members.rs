@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::cli::Exit;
+use crate::cli::common::gpus;
 use crate::cli::common::members::{
     MemberFilter, MemberList, builds, devices, format_address, format_state, load,
 };
@@ -59,7 +60,9 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     if args.watch {
         return watch(args, &client, envelope);
     }
-    print_envelope(&args.ask, &envelope, |members| table(members).print())?;
+    print_envelope(&args.ask, &envelope, |members| {
+        print_line(&lines(members).join("\n"))
+    })?;
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
 }
@@ -75,7 +78,7 @@ fn watch(args: &MembersArgs, client: &ApiClient, first: MemberList) -> anyhow::R
         if let Some(envelope) = next {
             let changes = differences(&before, &envelope.answer, wall_clock());
             if redraw {
-                let lines = table(&envelope.answer).lines();
+                let lines = lines(&envelope.answer);
                 write(&page(&lines, staleness(&envelope).as_slice()));
             }
             for change in changes {
@@ -98,6 +101,16 @@ fn watch(args: &MembersArgs, client: &ApiClient, first: MemberList) -> anyhow::R
         let report = |error| eprint_line(&format!("error: {error}"));
         next = args.filter.fetch(client).map_err(report).ok();
     }
+}
+
+/// Returns the table of the members, and below it that of their GPUs.
+fn lines(members: &[MemberAnswer]) -> Vec<String> {
+    let (mut lines, found) = (table(members).lines(), gpus::gpus_of(members));
+    if !found.is_empty() {
+        lines.push(String::new());
+        lines.extend(gpus::table(&found).lines());
+    }
+    lines
 }
 
 fn table(members: &[MemberAnswer]) -> Table<&MemberAnswer> {
@@ -327,6 +340,7 @@ mod tests {
             memory_mib: 143_771,
             memory_used_mib: 1_000,
             busy_percent: Some(97),
+            ..DeviceReport::default()
         };
         drained.report = Some(ReportAnswer {
             age_ms: 1_500,

@@ -250,7 +250,10 @@ fn parse_and_run() -> Exit {
         Err(error) => return fail(&error, Exit::Usage),
     };
     match parse(complete) {
-        Ok(cli) => run_to_exit(cli.command),
+        Ok((cli, matches)) => match common::devices::prepare(&matches) {
+            Ok(()) => run_to_exit(cli.command),
+            Err(error) => fail(&error, Exit::Failed),
+        },
         Err(error) => help::explain(&error),
     }
 }
@@ -277,10 +280,11 @@ fn fail(error: &anyhow::Error, exit: Exit) -> Exit {
     exit
 }
 
-fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+fn parse(words: Vec<OsString>) -> Result<(Cli, clap::ArgMatches), clap::Error> {
     let matches = Cli::command().try_get_matches_from(words)?;
     options::apply_wide(&matches);
-    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
+    Ok((cli, matches))
 }
 
 /// Formats an error with its causes, skipping a cause that the message already ends with.

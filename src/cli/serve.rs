@@ -176,7 +176,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
     let mut paths = args.models.clone();
     paths.retain(|path| path.as_os_str() != CHAMPION && !builtin::is_named(path));
     let models = load_models(&paths)?;
-    let backend = Backend::resolve(args.device)?.self_test()?;
+    let backend = crate::cli::common::devices::tested(args.device)?;
     let pool =
         SearchPool::start(threads, args.queue, backend).with_context(|| too_many(threads))?;
     let state = Arc::new(ServeState {

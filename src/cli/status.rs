@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{Envelope, Health, StatusAnswer};
+use riftmesh_api::answers::{Envelope, Health, MemberAnswer, StatusAnswer};
 use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::text::printable;
 
 use crate::cli::Exit;
+use crate::cli::common::gpus;
 use crate::cli::common::members::builds;
 use crate::cli::common::query::{AskArgs, cluster_name};
 use crate::output::status::{
@@ -33,6 +34,9 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The problems get this many rows even on a screen that is too small for the rest.
 const PROBLEM_ROWS_MIN: usize = 3;
 
+/// A terminal shows this many GPUs, unless it is asked for all.
+const GPU_ROWS_MAX: usize = 4;
+
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     /// Ask again until the cluster is healthy, or has a quorum
@@ -41,7 +45,7 @@ pub struct StatusArgs {
     /// Stop waiting after this time, and exit with the code of the last state
     #[arg(long, requires = "wait", value_parser = parse_duration, default_value = "5m")]
     timeout: Duration,
-    /// Show every problem in full, however many lines that takes
+    /// Show every problem and every GPU in full, however many lines that takes
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -126,8 +130,12 @@ fn lines(envelope: &Envelope<StatusAnswer>, client: Option<&ApiClient>, all: boo
     };
     let head = wrapped(headline(status, client.and_then(cluster_name).as_deref()));
     let facts = cluster_lines(status).into_iter();
-    let facts = facts.chain(client.and_then(mixed_builds));
+    let members = client.and_then(|client| client.get("/v1/members?read=stale").ok());
+    let members: Vec<MemberAnswer> = members.map_or_default(|members| members.answer);
+    let facts = facts.chain(mixed_builds(&members));
     let mut tail = Vec::from_iter(facts.flat_map(wrapped));
+    let gpu_rows = screen.filter(|_| !all).map_or(usize::MAX, |_| GPU_ROWS_MAX);
+    tail.extend(gpus::status_lines(&members, gpu_rows, room));
     tail.extend(progress_table(&status.progress, room));
     tail.extend(staleness(envelope).into_iter().flat_map(wrapped));
 
@@ -145,10 +153,9 @@ fn lines(envelope: &Envelope<StatusAnswer>, client: Option<&ApiClient>, all: boo
     [head, problems, tail].concat()
 }
 
-fn mixed_builds(client: &ApiClient) -> Option<String> {
-    let members: Vec<_> = client.get("/v1/members?read=stale").ok()?.answer;
+fn mixed_builds(members: &[MemberAnswer]) -> Option<String> {
     let text = |(version, nodes)| format!("{} on {}", printable(version), count(nodes, "node"));
-    let builds = Vec::from_iter(builds(&members).into_iter().map(text));
+    let builds = Vec::from_iter(builds(members).into_iter().map(text));
     (builds.len() > 1).then(|| format!("builds differ: {}", builds.join(", ")))
 }
 

@@ -68,6 +68,11 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 }
 
 impl ClusterLayout {
+    /// True if the only worker has the slots that it would choose itself, apart from those for its GPUs.
+    pub fn has_usual_slots(&self) -> bool {
+        self.workers == 1 && self.slots == cores()
+    }
+
     pub fn start(&self) -> StartOptions {
         StartOptions {
             configurations: self.configuration.clone(),
@@ -124,6 +129,8 @@ pub fn prepare(options: &UpArgs) -> anyhow::Result<Prepared> {
     let is_new_device = (saved.as_ref()).is_none_or(|saved| saved.device != layout.device);
     if is_new_device && options.slots.is_none() && layout.workers == 1 {
         match device {
+            // The worker raises its slots itself, once it knows which GPUs work.
+            Backend::Gpu(_) if layout.device == DeviceChoice::Auto => {}
             Backend::Gpu(_) => layout.slots = layout.slots.max(JOBS_PER_GPU),
             // These slots were chosen for a GPU.
             Backend::Cpu if layout.slots == JOBS_PER_GPU => layout.slots = cores(),
@@ -248,7 +255,7 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpArgs) -> anyhow::Result<Clus
         configuration: "hex8_2p".parse().map_err(anyhow::Error::msg)?,
         preset: Preset::Tiny,
         tuning: Tuning::default(),
-        device: cpu(),
+        device: DeviceChoice::Auto,
         port: 7_700,
         seed: 1,
     };
@@ -314,7 +321,7 @@ Examples:
   riftmesh up --configuration hex8_2p,square8_2p=2
   riftmesh up --configuration square19_2p --from builtin
   riftmesh up --shape small --budget throughput
-  riftmesh up --preset gpu --device cuda:0     with a build for CUDA
+  riftmesh up --preset gpu --device cuda:0
 Ports --port, --port + 1, ... are used, one per node, both UDP (between nodes) and TCP (HTTP), on loopback.")]
 pub struct UpArgs {
     /// Number of voters, the nodes that replicate the cluster's state: 1, 3 or 5 [default: 3]
@@ -339,8 +346,8 @@ pub struct UpArgs {
     pub(super) preset: Option<Preset>,
     #[command(flatten)]
     pub(super) tuning: Tuning,
-    /// Device for the jobs: cpu, cuda:0, wgpu:0, or auto to use a GPU if there is one. The first worker owns a GPU, and
-    /// any others use the CPU [default: cpu]
+    /// Device for the jobs: cpu, cuda:0, wgpu:0, or auto for the graphics cards that pass their self-test. The first
+    /// worker owns the GPUs, and any others use the CPU [default: auto]
     #[arg(long)]
     pub(super) device: Option<DeviceChoice>,
     /// Directory for all cluster data; created if missing, resumed otherwise

@@ -19,9 +19,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_api::answers::ProgressAnswer;
 use riftmesh_api::client::ApiClient;
-use riftmesh_learning::device::choice::Backend;
+use riftmesh_learning::device::choice::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::runtime::logging::LogSettings;
+use riftmesh_selfplay::planner::settings::Preset;
 
 use self::layout::{NodeLayout, Prepared};
 use self::report::Report;
@@ -129,9 +130,16 @@ fn arguments(prepared: &Prepared, place: &NodeLayout, seeds: &[SocketAddr]) -> V
     if place.voter {
         option("bootstrap-expect", &layout.voters);
     } else {
-        option("slots", &layout.slots);
-        if gpu_owner(prepared) == Some(place) {
-            option("gpu", &prepared.device);
+        let owns_gpus = gpu_owner(prepared) == Some(place);
+        let finds_gpus = owns_gpus && layout.device == DeviceChoice::Auto;
+        if !(finds_gpus && layout.has_usual_slots()) {
+            option("slots", &layout.slots);
+        }
+        // Only GPUs train that preset's network, so the worker needs one that works.
+        if finds_gpus && layout.preset == Preset::Gpu {
+            option("gpu", &"all");
+        } else if owns_gpus {
+            option("gpu", &layout.device);
         }
     }
     args
@@ -158,7 +166,7 @@ fn welcome(prepared: &Prepared) {
     ));
     if let Some(owner) = gpu_owner(prepared) {
         eprint_line(&format!(
-            "{} runs {}; its first start compiles kernels, which can take minutes",
+            "{} tests {}, which can take minutes; `status` then lists the result",
             owner.name, prepared.device
         ));
     }

@@ -106,6 +106,17 @@ fn one_process_plays_trains_and_judges_and_dies_with_its_node() {
         let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
         assert!(value.unwrap().parse::<f64>().unwrap() > 0.0, "{name}");
     }
+    for command in ["status", "members", "node show g"] {
+        node.wait("the GPU is listed with its state", || {
+            let text = stdout(&node.machine.output(command));
+            let is_listed = |line: &str| line.contains("simulated:0") && line.contains("working");
+            text.lines().any(is_listed).then_some(())
+        });
+    }
+    node.wait("the GPU has both rates", || {
+        let gpu = node.machine.ask("/v1/members")?[0]["report"]["devices"][0].take();
+        (gpu["positions_per_second"] != 0 && gpu["rows_per_second"] != 0).then_some(())
+    });
     node.machine.kill();
     node.wait("the runner is gone", || {
         (!runner.is_running()).then_some(())
@@ -160,6 +171,30 @@ fn a_failed_gpu_rests_and_returns_all_its_jobs() {
     });
     assert!(!runner.is_running());
     assert_eq!(node.machine.jobs(), []);
+}
+
+#[test]
+fn a_job_that_does_not_fit_the_memory_ends_with_that_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let full = folder.path().join("full");
+    let fault = format!("0:{}", full.display());
+    let node = GpuNode::start_idle(&[(BATCH_TIME, "2ms"), ("RIFTMESH_SIMULATED_FAULT", &fault)]);
+    let [older, newer] = [(); 2].map(|()| {
+        let id = node.submit(ENDLESS, "--attempts 1");
+        node.wait_for_start(&id, 1);
+        id
+    });
+    let part = folder.path().join("part");
+    fs::write(&part, "out of memory: ").unwrap();
+    fs::rename(part, &full).unwrap();
+    let job = node.wait_for_job(&newer, "it is dead", |job| job["state"] == "dead");
+    assert!(
+        job.to_string()
+            .contains("did not fit the memory of simulated:0"),
+        "{job}"
+    );
+    let job = node.wait_for_job(&older, "it is returned", |job| job["state"] == "ready");
+    assert!(job["failures"] == 0 && job["losses"] == 0, "{job}");
 }
 
 #[test]

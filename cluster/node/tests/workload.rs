@@ -102,6 +102,7 @@ fn config(place: Place) -> NodeConfig {
         tasks: riftmesh_tasks::settings::TaskOffers::default(),
         join_file: None,
         gpus: Vec::new(),
+        gpu_rules: Default::default(),
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),
         job_silence: Millis::from_secs(900),

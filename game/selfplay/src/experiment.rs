@@ -189,6 +189,7 @@ impl ExperimentRun {
             device: self.device.to_string(),
             cores: 0,
             save_every: None,
+            gpu_use: Default::default(),
         };
         let outcome =
             run(&assignment, &mut |_: ProgressReport| {}, stop).map_err(|failed| failed.error)?;

@@ -14,6 +14,10 @@ pub(crate) const MATCHES_PER_GPU: u16 = 2;
 pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU + MATCHES_PER_GPU + 1;
 /// A GPU takes its next self-play job when fewer games are left, because these will soon not fill its batches.
 const GAMES_LEFT_MIN: u64 = 1_024;
+/// With this many GPUs for a configuration, all their games wait for one trainer, which then has a GPU to itself.
+pub(crate) const GPUS_FOR_OWN_TRAINER: f64 = 6.0;
+/// The priority that marks such a training among the loop's jobs. The loop's self-play leaves its GPU.
+pub(crate) const PRIORITY_OWN_GPU: u8 = 171;
 
 pub(crate) const SHARING: GpuSharing = GpuSharing {
     jobs: JOBS_PER_GPU,
@@ -22,11 +26,14 @@ pub(crate) const SHARING: GpuSharing = GpuSharing {
 
 /// The state's reservations limit all kinds. Beyond that, a GPU puts off what would only compete with the loop's short
 /// jobs, so that other GPUs can have it.
-fn has_room(kind: JobKind, jobs: &[BoundJob]) -> bool {
+fn has_room(kind: JobKind, jobs: &[BoundJob], ended: &[BoundJob]) -> bool {
+    let keeps_gpu = |job: &BoundJob| job.is_planned && job.priority == PRIORITY_OWN_GPU;
     let same = jobs
         .iter()
         .filter(|job| job.is_planned && job.kind == Some(kind));
     match kind {
+        // Games that began between two such trainings would slow down the next ones for minutes.
+        JobKind::Selfplay if jobs.iter().chain(ended).any(keeps_gpu) => false,
         JobKind::Selfplay => {
             // Games that were planned for any device are too few to fill a batch.
             let filling = same.filter(|job| job.needs.device == DeviceNeed::Cuda);
@@ -37,7 +44,8 @@ fn has_room(kind: JobKind, jobs: &[BoundJob]) -> bool {
         }
         // Two trainings would not be faster than one after the other, and might not fit the memory.
         JobKind::Train => same.count() == 0,
-        JobKind::Evaluate => true,
+        // More would take the slot of the next training, which waits for this machine.
+        JobKind::Evaluate => same.count() < usize::from(MATCHES_PER_GPU),
     }
 }
 
@@ -52,6 +60,7 @@ mod tests {
         BoundJob {
             kind,
             needs: Needs { slots: 1, device },
+            priority: 100,
             is_planned,
             left,
         }
@@ -62,18 +71,29 @@ mod tests {
         let games = |left| job(JobKind::Selfplay, true, left);
         for (left, expected) in [(None, false), (Some(4_999), false), (Some(10), true)] {
             let jobs = [games(Some(10)), games(left)];
-            assert_eq!(has_room(JobKind::Selfplay, &jobs), expected);
+            assert_eq!(has_room(JobKind::Selfplay, &jobs, &[]), expected);
         }
         let full = [games(Some(10)); 3];
-        assert!(!has_room(JobKind::Selfplay, &full));
-        assert!(has_room(JobKind::Train, &full) && has_room(JobKind::Evaluate, &full));
+        assert!(!has_room(JobKind::Selfplay, &full, &[]));
+        assert!(has_room(JobKind::Train, &full, &[]) && has_room(JobKind::Evaluate, &full, &[]));
     }
 
     #[test]
     fn a_gpu_trains_once_at_a_time_and_a_persons_job_keeps_no_other_from_it() {
         let training = [job(JobKind::Train, true, None)];
-        assert!(!has_room(JobKind::Train, &training));
+        assert!(!has_room(JobKind::Train, &training, &[]));
+        assert!(has_room(JobKind::Selfplay, &training, &[]));
+        let priority = PRIORITY_OWN_GPU;
+        let keeper = training.map(|job| BoundJob { priority, ..job });
+        assert!(!has_room(JobKind::Selfplay, &keeper, &[]));
+        assert!(
+            !has_room(JobKind::Selfplay, &[], &keeper) && has_room(JobKind::Train, &[], &keeper)
+        );
         let own = JobKind::ALL.map(|kind| job(kind, false, None));
-        assert!(JobKind::ALL.into_iter().all(|kind| has_room(kind, &own)));
+        assert!(
+            JobKind::ALL
+                .into_iter()
+                .all(|kind| has_room(kind, &own, &[]))
+        );
     }
 }

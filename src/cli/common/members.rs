@@ -98,6 +98,7 @@ pub fn load(reported: &ReportAnswer) -> String {
 /// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
 pub fn devices(reported: &ReportAnswer) -> Option<String> {
     let models = reported.report.devices.iter().map(|device| &device.model);
+    let models = models.filter(|model| !model.is_empty());
     let text = |(model, count)| format!("{count}x {model}");
     non_empty(&joined(tally(models).into_iter().map(text), ", "))
 }

@@ -1,8 +1,11 @@
 //! Helpers shared between command families.
 
 pub mod access;
+mod cuda_toolkit;
+pub mod devices;
 pub mod entrance;
 pub mod files;
+pub mod gpus;
 pub mod journal;
 pub mod logins;
 pub mod members;

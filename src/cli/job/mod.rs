@@ -158,6 +158,9 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Exec(ExecArgs { gpu, kernels }) => {
             let warm = gpu.zip(kernels);
             let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
+            if let Some(warm) = &warm {
+                crate::cli::common::devices::prepare_gpu(warm.gpu, &warm.kernels)?;
+            }
             Ok(Exit::of(exec::run(warm.as_ref())))
         }
     }

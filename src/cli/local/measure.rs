@@ -14,7 +14,7 @@ use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, GpuKind, Precision};
 use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, matrix_product};
-use riftmesh_node::monitoring::hardware;
+use riftmesh_node::monitoring::gpus::device_at;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
 use riftmesh_userio::output::{Replace, check_output, write_file};
@@ -145,12 +145,10 @@ fn is_stream(path: &Path) -> bool {
 }
 
 pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
-    let backend = Backend::resolve(args.device)?;
-    let bench = Bench::new(args, backend);
     if let Some(file) = args.out.as_deref().filter(|path| !is_stream(path)) {
         check_output(file, EARLIER_RESULTS)?;
     }
-    backend.self_test()?;
+    let bench = Bench::new(args, crate::cli::common::devices::tested(args.device)?);
     let measured = bench.measure()?;
     if let Some(path) = &args.out {
         let results = serde_json::to_vec_pretty(&measured)?;
@@ -208,7 +206,7 @@ impl<'a> Bench<'a> {
         let mut measured = Measured {
             program: name_and_version(),
             device: self.backend.to_string(),
-            model: self.report().map(|device| device.model),
+            model: self.backend.facts().map(|facts| facts.model),
             threads: None,
             figures: Vec::new(),
             agrees: None,
@@ -323,7 +321,7 @@ impl<'a> Bench<'a> {
     /// Returns the driver's report on the GPU. It is looked up by PCI address, because NVML numbers GPUs differently
     /// from CUDA and includes GPUs hidden from CUDA.
     fn report(&self) -> Option<riftmesh_api::answers::DeviceReport> {
-        hardware::device_at(&self.backend.pci_address()?)
+        device_at(&self.backend.facts()?.pci_address?)
     }
 
     /// Returns the GPU memory in use according to the driver or, on the CPU, this process's peak resident memory.

@@ -38,7 +38,6 @@ pub struct LocalArgs {
 impl LocalArgs {
     /// Returns the device, once it has passed its test.
     fn backend(&self) -> anyhow::Result<Backend> {
-        let found = Backend::resolve(self.device);
-        found.and_then(Backend::self_test).context("--device")
+        crate::cli::common::devices::tested(self.device).context("--device")
     }
 }

@@ -177,6 +177,7 @@ impl LocalRunner {
             device: self.device.to_string(),
             cores: 0,
             save_every: Some(SAVE_EVERY),
+            gpu_use: Default::default(),
         };
         let outcome = run::run_tuned(&assignment, self.tuning, listener, &self.stop);
         let outcome = outcome.map_err(|error| match error.cause {

@@ -17,7 +17,6 @@ use riftmesh_node::cluster::restart::Handover;
 use riftmesh_node::runtime::config::name::parse_cluster_name;
 use riftmesh_node::runtime::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::trust::CREDENTIAL_FILES;
-use riftmesh_selfplay::gpu_room::JOBS_PER_GPU;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
@@ -29,7 +28,7 @@ use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
 
 use super::run_values::{
-    ApiArgs, FileArgs, LogEngineArg, find_devices, has_gpu, parse_gpu, parse_label, parse_name,
+    AUTO, ApiArgs, FileArgs, LogEngineArg, choose_devices, parse_gpu, parse_label, parse_name,
     parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
@@ -136,11 +135,11 @@ pub struct RunArgs {
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
-    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker that joined
-    /// with a token, if this build finds any; else `none`
+    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. `auto` takes the graphics cards that pass
+    /// their self-test, if any. Default: `auto` on a worker that joined with a token; else `none`
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
     gpu: Vec<String>,
-    /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the
+    /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks the driver for that of the
     /// smallest GPU
     #[arg(long, default_value_t = 0, value_parser = parse_mebibytes::<u32>)]
     gpu_memory_mib: u32,
@@ -310,6 +309,7 @@ impl RunArgs {
             tasks: TaskOffers::default(),
             join_file: self.join.and_then(SecretOrFile::into_file),
             gpus: self.gpu,
+            gpu_rules: Default::default(),
             gpu_memory_mib: self.gpu_memory_mib,
             labels,
             job_silence: self.job_silence,
@@ -359,7 +359,7 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         if let Some(file) = &config.credential {
             ClusterAuthority::read(file).context("--credential")?;
         }
-        find_devices(&config.gpus)?;
+        choose_devices(&config.gpus)?;
         let api_files = config.api.iter().flat_map(|api| &api.files);
         for file in api_files.flat_map(|(chain, key)| [chain, key]) {
             std::fs::File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -370,15 +370,11 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     let is_rental = config.role == Role::Worker && config.credential.is_none();
-    if is_rental && config.gpus.is_empty() && config.slots > 0 && has_gpu() {
-        config.gpus.push("all".to_owned());
+    if is_rental && config.gpus.is_empty() && config.slots > 0 {
+        config.gpus.push(AUTO.to_owned());
     }
-    config.gpus = find_devices(&config.gpus)?;
-    if has_default_slots && config.slots > 0 {
-        let gpus = u16::try_from(config.gpus.len()).unwrap_or(u16::MAX);
-        let wanted = gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX);
-        config.slots = config.slots.max(wanted);
-    }
+    (config.gpus, config.gpu_rules) = choose_devices(&config.gpus)?;
+    config.gpu_rules.raises_slots = has_default_slots && config.slots > 0;
     if config.found.is_some() && !is_alone && !is_founded(&config.dir) {
         let (http, dir) = (config.http.to_string(), config.dir.clone());
         in_background("invitation", move || {

@@ -51,7 +51,7 @@ fn pause_tolerance_is_bounded() {
 fn a_node_without_its_device_does_not_start() {
     let refused = |options: &str| {
         let config = run(options);
-        let found = config.and_then(|config| find_devices(&config.gpus));
+        let found = config.and_then(|config| choose_devices(&config.gpus));
         format!("{:#}", found.unwrap_err())
     };
     let missing = refused("--cuda cuda:0,cuda:1");
@@ -60,11 +60,12 @@ fn a_node_without_its_device_does_not_start() {
         "{missing}"
     );
     assert!(missing.contains("--features cuda"), "{missing}");
-    for wrong in ["gpu", "cpu", "auto", "cuda:x"] {
+    for wrong in ["gpu", "cpu", "cuda:x"] {
         let message = refused(&format!("--cuda {wrong}"));
         assert!(message.contains("expected cuda:<number>"), "{message}");
     }
-    assert!(find_devices(&[]).is_ok());
+    assert_eq!(refused("--gpu auto,simulated"), "--gpu: give auto alone");
+    assert!(choose_devices(&[]).is_ok() && choose_devices(&[AUTO.to_owned()]).is_ok());
 }
 
 fn reach(options: &str) -> anyhow::Result<NodeAddresses> {

@@ -16,7 +16,7 @@ use riftmesh_httpd::tls::parse_server_name;
 use riftmesh_learning::device::choice::GpuKind;
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_membership::PAUSE_TOLERANCES;
-use riftmesh_node::runtime::config::{ApiConfig, FileConfig};
+use riftmesh_node::runtime::config::{ApiConfig, FileConfig, GpuRules};
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::check_label;
 use riftmesh_storage::LogKind;
@@ -172,20 +172,15 @@ impl FileArgs {
 const SIMULATED: &str = "simulated";
 const NONE: &str = "none";
 
-/// True if this build can use a GPU of this machine.
-pub fn has_gpu() -> bool {
-    GpuKind::REAL
-        .iter()
-        .any(|kind| kind.hardware_devices() > Some(0))
-}
+pub const AUTO: &str = "auto";
 
 pub fn parse_gpu(text: &str) -> Result<String, String> {
     match (text, text.parse()) {
-        ("all" | "all:bf16" | SIMULATED | NONE, _) => Ok(text.to_owned()),
+        ("all" | "all:bf16" | AUTO | SIMULATED | NONE, _) => Ok(text.to_owned()),
         (_, Ok(device @ DeviceChoice::Gpu(_))) => Ok(device.to_string()),
         (_, Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_)) => Err(
-            "expected cuda:<number> or all, each with an optional :bf16, or wgpu:<number> or simulated; with none \
-             jobs run on the CPU"
+            "expected cuda:<number> or all, each with an optional :bf16, or wgpu:<number>, auto or simulated; with \
+             none jobs run on the CPU"
                 .to_owned(),
         ),
     }
@@ -207,7 +202,7 @@ fn expand(given: &[String], installed: impl Fn(GpuKind) -> Option<usize>) -> Vec
         match name.strip_prefix("all") {
             Some(precision) => {
                 let (kind, count) = match precision {
-                    "" => all_of(&GpuKind::REAL, &installed),
+                    "" => all_of(GpuKind::unnamed(), &installed),
                     _ => all_of(&[GpuKind::Cuda], &installed),
                 };
                 names.extend((0..count).map(|number| format!("{kind}:{number}{precision}")));
@@ -219,8 +214,34 @@ fn expand(given: &[String], installed: impl Fn(GpuKind) -> Option<usize>) -> Vec
     names
 }
 
+/// Returns the devices' names, and what the node does if some fail their self-test: it needs each that is named, one of
+/// `all`, and none of `auto`.
+pub fn choose_devices(given: &[String]) -> anyhow::Result<(Vec<String>, GpuRules)> {
+    if given.iter().any(|name| name == AUTO) {
+        ensure!(given.len() == 1, "--gpu: give auto alone");
+        let cards = |kind: GpuKind| (0..kind.cards()).map(move |number| format!("{kind}:{number}"));
+        let mut kinds = GpuKind::unnamed().iter().map(|kind| cards(*kind).collect());
+        let [first, instead] = [kinds.next(), kinds.next()].map(Option::unwrap_or_default);
+        let rules = GpuRules {
+            instead,
+            ..GpuRules::default()
+        };
+        return Ok((first, rules));
+    }
+    let names = find_devices(given)?;
+    let required = match given {
+        [only] if only.starts_with("all") => 1,
+        _ => names.len(),
+    };
+    let rules = GpuRules {
+        required,
+        ..GpuRules::default()
+    };
+    Ok((names, rules))
+}
+
 /// Returns the devices' names, after checking that this build and machine have them. Their runners test them later.
-pub fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
+fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
     let names = expand(given, GpuKind::hardware_devices);
     let mut known = BTreeSet::new();
     for name in &names {

@@ -1,17 +1,18 @@
 //! `node show` and `node list`: the details of one node, or the work of all.
 
 use clap::Args;
-use riftmesh_api::answers::{DeviceReport, MemberAnswer, ProtocolRange, WorkAnswer};
+use riftmesh_api::answers::{DeviceReport, GpuState, MemberAnswer, ProtocolRange, WorkAnswer};
 use riftmesh_base::Millis;
 
 use super::NamedNode;
 use crate::cli::Exit;
+use crate::cli::common::gpus;
 use crate::cli::common::members::{
     MemberFilter, devices, fetch_members, find_member, format_address, format_state, is_running,
     load,
 };
 use crate::cli::common::query::{AskArgs, print_envelope};
-use crate::output::{Table, count, micros, non_empty, or_dash, print_text, shown_or};
+use crate::output::{Table, count, joined, micros, non_empty, or_dash, print_text, shown_or};
 
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
@@ -84,7 +85,12 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
             Millis(reported.age_ms),
         );
         lines.push(("load", text));
-        lines.extend(report.devices.iter().map(|device| ("gpu", gpu(device))));
+        lines.extend(
+            report
+                .devices
+                .iter()
+                .flat_map(|device| ["gpu", ""].into_iter().zip(gpu(device))),
+        );
     }
     lines
 }
@@ -117,14 +123,29 @@ fn percent(value: u8) -> String {
     format!("{value} %")
 }
 
-fn gpu(device: &DeviceReport) -> String {
-    let (index, model, driver) = (device.index, &device.model, &device.driver);
-    let busy = or_unknown(device.busy_percent.map(percent));
-    let memory = match device.memory_mib {
-        0 => "memory unknown".to_owned(),
-        whole => format!("{} of {whole} MiB", device.memory_used_mib),
-    };
-    format!("{index} {model}, driver {driver}, {memory}, busy {busy}")
+/// Returns a line about the GPU's work, and one with what its driver reports.
+fn gpu(device: &DeviceReport) -> Vec<String> {
+    let (name, state) = (gpus::name(device), or_unknown(device.state));
+    if device.state == Some(GpuState::Failed) {
+        return vec![format!(
+            "{name} failed its self-test; `riftmesh node logs` says why"
+        )];
+    }
+    let (positions, rows) = (device.positions_per_second, device.rows_per_second);
+    let (used, whole) = (device.memory_used_mib, device.memory_mib);
+    let hardware = [
+        non_empty(&device.model),
+        non_empty(&device.driver).map(|driver| format!("driver {driver}")),
+        (whole > 0).then(|| match used {
+            0 => format!("{whole} MiB"),
+            _ => format!("{used} of {whole} MiB"),
+        }),
+        (device.busy_percent).map(|busy| format!("busy {}", percent(busy))),
+    ];
+    vec![
+        format!("{name} {state}, {positions} positions/s, {rows} rows/s"),
+        joined(hardware.into_iter().flatten(), ", "),
+    ]
 }
 
 #[derive(Debug, Clone, Args)]
@@ -187,12 +208,16 @@ mod tests {
             memory_mib: 143_771,
             memory_used_mib: 1_000,
             busy_percent: Some(97),
+            name: "cuda:0".to_owned(),
+            state: Some(GpuState::Working),
+            positions_per_second: 400_000,
+            rows_per_second: 0,
         };
-        let full = "1 NVIDIA H200, driver 580.95, 1000 of 143771 MiB, busy 97 %";
-        assert_eq!(gpu(&device), full);
+        let work = "cuda:0 working, 400000 positions/s, 0 rows/s";
+        let full = "NVIDIA H200, driver 580.95, 1000 of 143771 MiB, busy 97 %";
+        assert_eq!(gpu(&device), [work, full]);
         (device.memory_mib, device.memory_used_mib) = (0, 0);
         device.busy_percent = None;
-        let little = "1 NVIDIA H200, driver 580.95, memory unknown, busy unknown";
-        assert_eq!(gpu(&device), little);
+        assert_eq!(gpu(&device), [work, "NVIDIA H200, driver 580.95"]);
     }
 }

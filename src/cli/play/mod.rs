@@ -52,7 +52,7 @@ pub struct PlayArgs {
     #[arg(long)]
     swap: bool,
     /// Device for the network: auto, cpu, cuda:<number> or wgpu:<number>
-    #[arg(long, default_value = "auto")]
+    #[arg(long, default_value = "cpu")]
     device: DeviceChoice,
     /// Random seed for the computer's moves, to make a game repeatable
     #[arg(long)]

@@ -6,7 +6,7 @@ use riftmesh_base::build::name_and_version;
 use riftmesh_base::{Engine, Seed};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::decision::Decision;
-use riftmesh_learning::device::choice::{Backend, DeviceChoice};
+use riftmesh_learning::device::choice::DeviceChoice;
 use riftmesh_learning::players::engine::{Play, Turn, without_noise};
 use riftmesh_learning::players::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
@@ -51,7 +51,7 @@ impl Opponent {
             PlayerIdentity::Untrained => untrained(configuration, shape, seed, &name_and_version()),
             PlayerIdentity::Model(path) => read_model(path, configuration)?,
         };
-        let backend = Backend::resolve(device)?.self_test()?;
+        let backend = crate::cli::common::devices::tested(device)?;
         let evaluator = NetEvaluator::from_checkpoint(&checkpoint, configuration, backend)
             .with_context(|| player.to_string())?;
         Ok(Self::Network {

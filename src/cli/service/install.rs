@@ -100,6 +100,9 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
             "useradd --system --user-group --home-dir /var/lib/riftmesh --shell /usr/sbin/nologin riftmesh",
         )?;
     }
+    if system("getent group render").is_ok() {
+        system("gpasswd --add riftmesh render")?;
+    }
     system(&format!("chgrp riftmesh {SETTINGS} {OPTIONS_FILE}"))?;
     if let Some(secret) = secret {
         system(&format!("chown riftmesh: {secret}"))?;

@@ -205,31 +205,68 @@ pub const DEVICES_MAX: usize = 16;
 /// The hardware and load of a node's machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeReport {
-    /// The GPUs in the driver's order, at most [`DEVICES_MAX`].
+    /// The node's GPUs, at most [`DEVICES_MAX`].
     pub devices: Vec<DeviceReport>,
     /// The CPU and memory load.
     pub load: LoadReport,
 }
 
-/// The model and load of one GPU.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// What a GPU does for its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum GpuState {
+    /// It has no job.
+    Idle,
+    /// It has at least one job.
+    Working,
+    /// It gets no jobs for a while, after a fault.
+    Resting,
+    /// It failed its self-test, and gets no jobs until the node starts again.
+    Failed,
+}
+
+impl std::fmt::Display for GpuState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Idle => "idle",
+            Self::Working => "working",
+            Self::Resting => "resting",
+            Self::Failed => "failed",
+        })
+    }
+}
+
+/// The model, load and work of one GPU.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceReport {
     /// The driver's index of the GPU. CUDA may number GPUs differently and may see only some of them.
     pub index: u32,
     /// The product name.
     pub model: String,
-    /// The version of its driver.
+    /// The version of its driver, if that is NVIDIA's.
     pub driver: String,
     /// The total memory in MiB, or 0 if the driver does not report it.
     pub memory_mib: u32,
-    /// The memory used by all processes together, in MiB.
+    /// The memory used by all processes together, in MiB, or 0 if the driver does not report it.
     pub memory_used_mib: u32,
     /// The recent utilization, if the driver reports it.
     pub busy_percent: Option<u8>,
+    /// Its name on its node, such as `cuda:0`. Nodes of earlier releases report neither this nor what follows.
+    #[serde(default)]
+    pub name: String,
+    /// What it does.
+    #[serde(default)]
+    pub state: Option<GpuState>,
+    /// The positions that it has lately evaluated for self-play and matches.
+    #[serde(default)]
+    pub positions_per_second: u32,
+    /// The rows that it has lately trained on.
+    #[serde(default)]
+    pub rows_per_second: u32,
 }
 
 /// The CPU and memory load of a machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadReport {
     /// The number of CPU cores.
     pub cores: u16,
@@ -252,8 +289,10 @@ pub struct ReportAnswer {
 }
 
 impl DeviceReport {
-    /// The maximum length of `model` and `driver`, in bytes.
+    /// The maximum length of `model`, in bytes.
     pub const TEXT_BYTES_MAX: usize = 64;
+    /// The maximum length of `name` and `driver`, in bytes.
+    pub const NAME_BYTES_MAX: usize = 24;
 }
 
 impl NodeReport {
@@ -265,9 +304,10 @@ impl NodeReport {
         if self.devices.len() > DEVICES_MAX {
             return Err(format!("{} GPUs in one report", self.devices.len()));
         }
-        let texts = self.devices.iter().flat_map(|it| [&it.model, &it.driver]);
-        let bytes = texts.map(String::len).max().unwrap_or(0);
-        (bytes <= DeviceReport::TEXT_BYTES_MAX)
-            .ok_or_else(|| format!("a text of {bytes} bytes in a report"))
+        let fits = |it: &DeviceReport| {
+            it.model.len() <= DeviceReport::TEXT_BYTES_MAX
+                && it.name.len().max(it.driver.len()) <= DeviceReport::NAME_BYTES_MAX
+        };
+        (self.devices.iter().all(fits)).ok_or_else(|| "a long text in a report".to_owned())
     }
 }

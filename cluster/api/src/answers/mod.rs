@@ -26,8 +26,8 @@ pub use learning::{
     ModelEnteredAnswer, ProgressAnswer, RunningAnswer, ValueSource, VerdictAnswer,
 };
 pub use mesh::{
-    DEVICES_MAX, DeviceReport, LoadReport, MemberAnswer, MeshHappening, MeshLine, NodeReport,
-    PingAnswer, PingRequest, ProtocolRange, REPORT_EVERY, ReportAnswer, TimingAnswer,
+    DEVICES_MAX, DeviceReport, GpuState, LoadReport, MemberAnswer, MeshHappening, MeshLine,
+    NodeReport, PingAnswer, PingRequest, ProtocolRange, REPORT_EVERY, ReportAnswer, TimingAnswer,
 };
 pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer};
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};

@@ -2,6 +2,7 @@
 
 pub mod exit_evidence;
 mod files;
+mod gpus;
 mod router;
 mod routes;
 mod voter;
@@ -43,6 +44,7 @@ use crate::http::commands::CommandHandler;
 use crate::http::event_stream::Watchers;
 use crate::http::mesh::MeshHandler;
 use crate::jobs::sessions::LiveProgress;
+use crate::monitoring::gpus::GpuGauges;
 use crate::monitoring::hardware;
 use crate::monitoring::health::VitalsService;
 use crate::monitoring::inspector::Inspector;
@@ -136,9 +138,8 @@ pub async fn start(
         // A founder that has lost its log must not begin a second one beside the voters that it has met.
         config.bootstrap_expect = (!data.path().join(PEERS_FILE).exists()).then_some(1);
     }
-    let gpus = worker::start_gpus(config.clone(), workload.jobs(), data.path().to_owned());
-    let gpus = work.spawn(gpus).await??;
-    config.gpu_memory_mib = gpus.memory_mib;
+    let gpus = gpus::start(config, workload.jobs(), data.path().to_owned());
+    let (mut config, gpus) = work.spawn(gpus).await??;
     let api = work.spawn(routes::bind_api(config.clone())).await??;
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
@@ -242,8 +243,17 @@ pub async fn start(
 
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
-    let (body, gpus) = (parts.body(), gpus.pci_addresses);
-    let publishing = hardware::publish_metadata(membership.clone(), body, gpus, cooldown_reason);
+    let (body, gpus) = (
+        parts.body(),
+        GpuGauges::new(gpus.gpus, Arc::clone(&parts.devices)),
+    );
+    let publishing = hardware::publish_metadata(
+        membership.clone(),
+        body,
+        gpus,
+        services.clients.make(),
+        cooldown_reason,
+    );
     background.spawn(async move {
         if let Err(error) = publishing.await {
             tracing::error!("stopped publishing this node's load: {error:#}");

@@ -1,26 +1,19 @@
-//! Measures and publishes the CPU and memory load of the machine or of the node's control group, and the node's own
-//! GPUs if NVML is available.
+//! Measures and publishes the CPU and memory load of the machine or of the node's control group, with the reports on
+//! its GPUs.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nvml_wrapper::error::NvmlError;
-use nvml_wrapper::{Device, Nvml};
-use riftmesh_api::answers::{DEVICES_MAX, DeviceReport, LoadReport, NodeReport, REPORT_EVERY};
+use riftmesh_api::answers::{LoadReport, NodeReport, REPORT_EVERY};
 use riftmesh_membership::Membership;
 use sysinfo::{CGroupLimits, Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 use tokio::time::sleep;
 
+use super::gpus::{GpuGauges, mib};
+use crate::peers::client::{NodeClient, deadlines};
 use crate::peers::gossip::metadata::{MetadataBody, is_significant_change};
-
-/// The versioned library name, which ships with the driver. The unversioned name needs the development package.
-const NVML: &str = "libnvidia-ml.so.1";
-/// The retry interval for loading NVML, because a driver may be installed while the node runs.
-const NVML_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-const MIB: u64 = 1 << 20;
 
 const MOUNTED_AT: &str = "/sys/fs/cgroup";
 
@@ -29,17 +22,14 @@ struct Gauges {
     system: System,
     /// The time of the last measurement, and the CPU time that the cgroup had used by then.
     used_before: Option<(Instant, Duration)>,
-    nvml: Result<Nvml, Instant>,
-    /// The PCI addresses of the node's GPUs. Other GPUs of the machine may belong to other nodes.
-    gpus: Vec<String>,
+    gpus: GpuGauges,
 }
 
 impl Gauges {
-    fn new(gpus: Vec<String>) -> Result<Self, sysinfo::Error> {
+    fn new(gpus: GpuGauges) -> Result<Self, sysinfo::Error> {
         Ok(Self {
             system: System::new()?,
             used_before: None,
-            nvml: open_nvml(false),
             gpus,
         })
     }
@@ -61,20 +51,14 @@ impl Gauges {
     /// Takes a measurement. Blocks for a few milliseconds.
     fn read(&mut self) -> NodeReport {
         self.system.refresh_cpu_usage();
-        if let Err(since) = self.nvml
-            && since.elapsed() > NVML_RETRY_INTERVAL
-        {
-            self.nvml = open_nvml(true);
-        }
         let (total, used) = memory(&mut self.system);
         let all = u16::try_from(self.system.cpus().len()).unwrap_or(u16::MAX);
         let usable = std::thread::available_parallelism();
         let cores = usable.map_or(all, |n| u16::try_from(n.get()).unwrap_or(all).min(all));
         let share = self.cpu_share(cores).filter(|_| cores < all);
         let busy = share.map_or(self.system.global_cpu_usage().into(), |it| it * 100.0);
-        let nvml = self.nvml.as_ref();
         NodeReport {
-            devices: nvml.map_or_default(|nvml| devices(nvml, &self.gpus)),
+            devices: self.gpus.read(Instant::now()),
             load: LoadReport {
                 cores,
                 cpu_percent: percent(busy),
@@ -85,95 +69,53 @@ impl Gauges {
     }
 }
 
-/// Loads NVML, or returns the time of the failure. A machine without a driver just reports no GPUs.
-fn open_nvml(again: bool) -> Result<Nvml, Instant> {
-    let opened = Nvml::builder().lib_path(OsStr::new(NVML)).init();
-    opened.map_err(|error| {
-        match error {
-            _ if again => {}
-            NvmlError::LibloadingError(_) => {
-                tracing::info!("there is no NVIDIA driver: this node reports no GPU")
-            }
-            error => {
-                tracing::info!(%error, "the NVIDIA driver is unavailable: this node reports no GPU")
-            }
-        }
-        Instant::now()
-    })
-}
-
-/// Returns a report on the GPU at a PCI address such as `0000:07:00.0`, or `None` if NVML does not know it.
-pub fn device_at(pci_address: &str) -> Option<DeviceReport> {
-    devices(&open_nvml(true).ok()?, &[pci_address.to_owned()]).pop()
-}
-
-fn devices(nvml: &Nvml, addresses: &[String]) -> Vec<DeviceReport> {
-    let driver = nvml.sys_driver_version().unwrap_or_default();
-    let read = addresses.iter().filter_map(|address| {
-        let found = nvml.device_by_pci_bus_id(address.as_str());
-        let log = |error| tracing::debug!(address, %error, "a GPU does not answer");
-        found.and_then(|it| device(&it, &driver)).map_err(log).ok()
-    });
-    read.take(DEVICES_MAX).collect()
-}
-
-fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> {
-    // A GPU partitioned with MIG reports memory use only to administrators, and no utilization at all.
-    let memory = device.memory_info().ok();
-    let busy = device.utilization_rates().map(|busy| busy.gpu).ok();
-    Ok(DeviceReport {
-        index: device.index()?,
-        model: truncate(device.name()?),
-        driver: truncate(driver.to_owned()),
-        memory_mib: memory.as_ref().map_or(0, |memory| mib(memory.total)),
-        memory_used_mib: memory.as_ref().map_or(0, |memory| mib(memory.used)),
-        busy_percent: busy.map(|busy| percent(f64::from(busy))),
-    })
-}
-
-fn truncate(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX));
-    text
-}
-
-fn mib(bytes: u64) -> u32 {
-    u32::try_from(bytes / MIB).unwrap_or(u32::MAX)
-}
-
 fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Publishes this node's metadata, and republishes it on changes of load or cooldown. `gpus` has the PCI addresses of
-/// the node's GPUs. After an error, peers get no more updates.
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown. After an error, peers get no more
+/// updates.
 pub async fn publish_metadata(
     membership: Membership,
     body: MetadataBody,
-    gpus: Vec<String>,
+    gpus: GpuGauges,
+    client: NodeClient,
     cooldown_reason: impl Fn() -> Option<String>,
 ) -> anyhow::Result<()> {
     body.check().context("invalid node metadata")?;
-    membership.publish(body.to_bytes().into()).await?;
-    let mut gauges = Gauges::new(gpus)?;
-    publish_changes(membership, body, cooldown_reason, move || gauges.read()).await
+    membership.publish(body.to_bytes(false).into()).await?;
+    let (mut gauges, client) = (Gauges::new(gpus)?, &client);
+    let has_level_10 = || async move {
+        let level = client.level(10, deadlines::KEEPALIVE).await;
+        level.is_ok_and(|level| level >= 10)
+    };
+    publish_changes(membership, body, has_level_10, cooldown_reason, move || {
+        gauges.read()
+    })
+    .await
 }
 
-async fn publish_changes(
+async fn publish_changes<Answer: Future<Output = bool>>(
     membership: Membership,
     mut body: MetadataBody,
+    has_level_10: impl Fn() -> Answer,
     cooldown_reason: impl Fn() -> Option<String>,
     mut measure: impl FnMut() -> NodeReport + Send + 'static,
 ) -> anyhow::Result<()> {
+    let mut lists_work = false;
     loop {
         let report;
         (report, measure) = tokio::task::spawn_blocking(move || (measure(), measure)).await?;
         let (published, cooldown_reason) = (body.report.as_ref(), cooldown_reason());
-        if cooldown_reason != body.cooldown_reason
+        let begins_to_list = !lists_work && !report.devices.is_empty() && has_level_10().await;
+        lists_work |= begins_to_list;
+        if begins_to_list
+            || cooldown_reason != body.cooldown_reason
             || published.is_none_or(|published| is_significant_change(published, &report))
         {
             body.report = Some(report);
             body.cooldown_reason = cooldown_reason;
-            membership.publish(body.to_bytes().into()).await?;
+            membership.publish(body.to_bytes(lists_work).into()).await?;
         }
         sleep(REPORT_EVERY.duration()).await;
     }
@@ -237,6 +179,7 @@ mod tests {
 
     use super::*;
     use crate::peers::gossip::metadata::PROTOCOLS;
+    use crate::worker::WorkerDevices;
 
     #[derive(Default)]
     struct MeshRouter(OnceLock<Membership>);
@@ -314,7 +257,13 @@ mod tests {
                 memory_used_mib: 100,
             },
         };
-        tokio::spawn(publish_changes(members[0].clone(), body, || None, measure));
+        tokio::spawn(publish_changes(
+            members[0].clone(),
+            body,
+            || async { true },
+            || None,
+            measure,
+        ));
         for (percent, seen) in [(1, 1), (90, 90), (95, 90), (2, 2)] {
             busy.store(percent, Ordering::SeqCst);
             let changed = tokio::time::Instant::now();
@@ -337,23 +286,16 @@ mod tests {
 
     #[test]
     fn any_machine_can_be_described() {
-        let mut gauges = Gauges::new(Vec::new()).unwrap();
+        let mut gauges = Gauges::new(GpuGauges::new(
+            Vec::new(),
+            Arc::new(WorkerDevices::new(&[])),
+        ))
+        .unwrap();
         let report = gauges.read();
         report.check().unwrap();
         assert!(report.load.cores > 0 && report.load.memory_mib > 0);
         assert!(report.load.memory_used_mib <= report.load.memory_mib);
         assert_eq!(report.devices, [], "the node was given no GPU");
-        assert_eq!(
-            gauges.nvml.is_ok(),
-            std::path::Path::new("/dev/nvidiactl").exists()
-        );
-    }
-
-    #[test]
-    fn text_is_truncated_at_a_char_boundary() {
-        assert_eq!(truncate("H200".to_owned()), "H200");
-        assert_eq!(truncate("é".repeat(64)).len(), DeviceReport::TEXT_BYTES_MAX);
-        assert_eq!(truncate(format!("x{}", "é".repeat(64))).len(), 63);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod event_history;
 pub(crate) mod event_page;
+pub mod gpus;
 pub mod hardware;
 pub mod health;
 pub(crate) mod inspector;

@@ -1,4 +1,4 @@
-//! Failures caused by the machine rather than the job. They do not use up the job's attempts.
+//! Failures caused by the machine rather than the job. All but one leave the job its attempts.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -31,6 +31,8 @@ pub enum MachineFault {
     /// The disk is full, failing or not writable.
     NoSpace,
     NoDevice,
+    /// The GPU's memory ran out, and this job is the likeliest cause. It loses its attempt, and the GPU rests.
+    NoGpuMemory,
     /// No node can currently serve one of the job's inputs.
     MissingInput,
     /// The job's process made no progress for too long.
@@ -85,7 +87,7 @@ impl MachineFault {
         match self {
             Self::CannotStart => Loss::CannotStart,
             Self::NoSpace => Loss::NoSpace,
-            Self::NoDevice => Loss::NoDevice,
+            Self::NoDevice | Self::NoGpuMemory => Loss::NoDevice,
             Self::MissingInput => Loss::MissingInput,
             Self::Stalled => Loss::Stalled,
         }
@@ -97,7 +99,7 @@ impl fmt::Display for MachineFault {
         f.pad(match self {
             Self::CannotStart => "job processes cannot be started",
             Self::NoSpace => "the disk is full or not writable",
-            Self::NoDevice => "the device is unavailable",
+            Self::NoDevice | Self::NoGpuMemory => "the device is unavailable",
             Self::MissingInput => "job inputs are unavailable",
             Self::Stalled => "a job made no progress",
         })

@@ -90,6 +90,7 @@ fn config(i: u64) -> NodeConfig {
         tasks: riftmesh_tasks::settings::TaskOffers::default(),
         join_file: None,
         gpus: Vec::new(),
+        gpu_rules: Default::default(),
         gpu_memory_mib: 0,
         job_silence: Millis::from_secs(900),
         files: FileConfig::default(),

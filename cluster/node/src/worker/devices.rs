@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use riftmesh_api::answers::GpuState;
 use riftmesh_base::FencingToken;
 use riftmesh_base::mutex::Mutex;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, WorkSpec};
@@ -14,14 +15,16 @@ use crate::peers::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::runtime::fault::MachineFault;
 
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
+/// The last planned job of each kind counts for this long after its end in [`GpuSharing::has_room`].
+pub const ENDED_JOB_TIME: Duration = Duration::from_secs(60);
 
 /// A workload's rule for the jobs that run on one GPU at once.
 #[derive(Debug, Clone, Copy)]
 pub struct GpuSharing {
     /// The most jobs that the workload plans for one GPU.
     pub jobs: u16,
-    /// True if a GPU with these jobs should start one more of this kind.
-    pub has_room: fn(JobKind, &[BoundJob]) -> bool,
+    /// True if a GPU should start one more job of this kind. It runs the first jobs, and has lately ended the second.
+    pub has_room: fn(JobKind, &[BoundJob], &[BoundJob]) -> bool,
 }
 
 /// Only the jobs' reservations of memory limit them.
@@ -29,7 +32,7 @@ impl Default for GpuSharing {
     fn default() -> Self {
         Self {
             jobs: 1,
-            has_room: |_, _| true,
+            has_room: |_, _, _| true,
         }
     }
 }
@@ -54,6 +57,8 @@ struct DeviceState {
     /// True while the node's disk has less than its reserve.
     is_disk_short: bool,
     last_used: Option<Instant>,
+    /// The last planned job of each kind, with the time of its end.
+    ended: BTreeMap<JobKind, (BoundJob, Instant)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +66,7 @@ pub struct BoundJob {
     /// `None` for a task.
     pub kind: Option<JobKind>,
     pub needs: Needs,
+    pub priority: u8,
     /// True for a job that the workload's planner submitted.
     pub is_planned: bool,
     /// The units of work that it has yet to finish, or `None` until it has finished one.
@@ -85,6 +91,8 @@ pub struct BoundDevice {
     token: FencingToken,
     /// The name given to `riftmesh node run --gpu`, or `cpu`.
     pub name: String,
+    /// True for a job that the workload's planner submitted.
+    pub is_planned: bool,
     /// The other GPUs of a task that has asked for several.
     further: Vec<BoundDevice>,
     since: Instant,
@@ -96,9 +104,10 @@ fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
         MachineFault::CannotStart => (Duration::from_secs(5), COOLDOWN_MAX),
         // Another node is at fault, and other jobs may not need it.
         MachineFault::MissingInput => (Duration::from_secs(5), Duration::from_secs(60)),
-        MachineFault::NoSpace | MachineFault::NoDevice | MachineFault::Stalled => {
-            (Duration::from_secs(60), COOLDOWN_MAX)
-        }
+        MachineFault::NoSpace
+        | MachineFault::NoDevice
+        | MachineFault::NoGpuMemory
+        | MachineFault::Stalled => (Duration::from_secs(60), COOLDOWN_MAX),
     }
 }
 
@@ -165,7 +174,7 @@ impl WorkerDevices {
             let is_taken = jobs().any(|needs| needs.device == DeviceNeed::Cuda);
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
-            let is_full = kind.is_some_and(|kind| !self.has_room(state, kind));
+            let is_full = kind.is_some_and(|kind| !self.has_room(state, kind, now));
             let cooling = state.cooldown_reason(now).is_some();
             let has_it = state.jobs.contains_key(&token);
             (
@@ -185,6 +194,7 @@ impl WorkerDevices {
         let job = BoundJob {
             kind,
             needs,
+            priority: spec.priority,
             is_planned,
             left: None,
         };
@@ -194,6 +204,7 @@ impl WorkerDevices {
             index,
             token,
             name: state.name.clone(),
+            is_planned,
             further: Vec::new(),
             since: now,
         }
@@ -209,7 +220,7 @@ impl WorkerDevices {
         let states = self.states.lock();
         let takes_jobs = takes_jobs(&states, now);
         let working = || states.iter().filter(|state| takes_jobs(state));
-        let has_room = |kind: &JobKind| working().any(|state| self.has_room(state, *kind));
+        let has_room = |kind: &JobKind| working().any(|state| self.has_room(state, *kind, now));
         kinds.iter().copied().filter(has_room).collect()
     }
 
@@ -218,6 +229,17 @@ impl WorkerDevices {
         let states = self.states.lock();
         let runners = states.iter().filter_map(|state| state.runner.as_ref());
         Vec::from_iter(runners.map(|runner| (runner.name.clone(), runner.totals())))
+    }
+
+    /// Returns the state of the GPU with this name, if the worker uses it.
+    pub fn state_of(&self, name: &str, now: Instant) -> Option<GpuState> {
+        let states = self.states.lock();
+        let gpu = states.iter().find(|state| state.name == name)?;
+        Some(match gpu.cooldown_reason(now) {
+            Some(_) => GpuState::Resting,
+            None if gpu.jobs.is_empty() => GpuState::Idle,
+            None => GpuState::Working,
+        })
     }
 
     /// Describes the current cooldowns for operators, or returns `None` if there are none.
@@ -260,11 +282,17 @@ impl WorkerDevices {
         is_idle.then_some(last.unwrap_or(start))
     }
 
-    fn has_room(&self, device: &DeviceState, kind: JobKind) -> bool {
+    fn has_room(&self, device: &DeviceState, kind: JobKind, now: Instant) -> bool {
+        let jobs = Vec::from_iter(device.jobs.values().copied());
+        let ended = device
+            .ended
+            .values()
+            .filter(|(_, at)| now < *at + ENDED_JOB_TIME);
+        let ended = Vec::from_iter(ended.map(|(job, _)| *job));
         // The state does not know the workload's rule, and would preempt again if the urgent job were not claimed.
         device.runner.is_none()
             || device.has_preempted
-            || (self.sharing.has_room)(kind, &Vec::from_iter(device.jobs.values().copied()))
+            || (self.sharing.has_room)(kind, &jobs, &ended)
     }
 }
 
@@ -331,7 +359,7 @@ impl BoundDevice {
     pub fn fail(&self, fault: MachineFault, why: &str, now: Instant) -> Duration {
         let mut states = self.devices.states.lock();
         match fault {
-            MachineFault::NoDevice | MachineFault::Stalled => {
+            MachineFault::NoDevice | MachineFault::NoGpuMemory | MachineFault::Stalled => {
                 states[self.index].fail(fault, why, now)
             }
             MachineFault::CannotStart | MachineFault::NoSpace | MachineFault::MissingInput => {
@@ -351,8 +379,12 @@ impl BoundDevice {
 impl Drop for BoundDevice {
     fn drop(&mut self) {
         let state = &mut self.devices.states.lock()[self.index];
-        state.jobs.remove(&self.token);
-        state.last_used = Some(tokio::time::Instant::now().into_std());
+        let now = tokio::time::Instant::now().into_std();
+        let planned = state.jobs.remove(&self.token).filter(|job| job.is_planned);
+        state
+            .ended
+            .extend(planned.and_then(|job| Some((job.kind?, (job, now)))));
+        state.last_used = Some(now);
     }
 }
 
@@ -360,7 +392,7 @@ impl Drop for BoundDevice {
 #[cfg(test)]
 pub(super) const ONE_OF_EACH_KIND: GpuSharing = GpuSharing {
     jobs: 3,
-    has_room: |kind, jobs| {
+    has_room: |kind, jobs, _| {
         !jobs
             .iter()
             .any(|job| job.is_planned && job.kind == Some(kind))

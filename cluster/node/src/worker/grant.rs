@@ -88,6 +88,7 @@ impl GrantRunner {
             scratch,
             device: &self.job.device.name,
             cores: self.job.device.cores(),
+            is_planned: self.job.device.is_planned,
         };
         let prepared = tokio::select! {
             prepared = self.prepare(job) => prepared?,
@@ -116,11 +117,13 @@ impl GrantRunner {
         let is_over =
             |signal: &GrantSignal| matches!(signal, GrantSignal::Over | GrantSignal::Leaving(_));
         let stopping = signal.clone();
+        let meanwhile = self.worker.handler.meanwhile(job);
         let supervised = tokio::select! {
             // When the session ends, another job may kill a shared runner before this one has seen the signal.
             biased;
             () = signal.wait_for(is_over).map(drop) => Break(self.stopped()),
             supervised = self.supervise(stopping, &mut child) => supervised,
+            never = meanwhile.then(|()| std::future::pending()) => never,
         };
         let ending = match supervised {
             Continue(end) => return self.conclude(job, prepared, end, signal).await,
@@ -303,13 +306,12 @@ impl GrantRunner {
     fn cannot_run(&self, fault: MachineFault, why: &str) -> Body {
         let cooldown = self.job.device.fail(fault, why, Instant::now().into_std());
         let device = &self.job.device.name;
-        tracing::error!(
-            device,
-            ?cooldown,
-            why,
-            "{fault}: this machine takes no jobs for now"
-        );
-        self.release(fault.loss(), why)
+        tracing::error!(device, ?cooldown, why, "{fault}: it takes no jobs for now");
+        let (job, token) = self.lease();
+        match fault {
+            MachineFault::NoGpuMemory => failure(job, token, why.to_owned(), true),
+            _ => self.release(fault.loss(), why),
+        }
     }
 
     /// Releases a job that is not at fault, which uses up none of its attempts.

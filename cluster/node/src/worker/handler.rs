@@ -27,6 +27,8 @@ pub struct LocalJob<'a> {
     pub device: &'a str,
     /// The node's cores divided by its devices.
     pub cores: usize,
+    /// True if the workload's planner submitted the job.
+    pub is_planned: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +86,11 @@ pub trait JobHandler: Send + Sync + 'static {
             assignment,
             ..PreparedJob::default()
         })))
+    }
+
+    /// Runs beside the job's process, and is dropped when that ends. It may download what the next job will need.
+    fn meanwhile<'a>(&'a self, _job: LocalJob<'a>) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// Stores what the runner has `made` of its `assignment`, and returns the job's outputs. An error fails the

@@ -41,7 +41,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-pub use self::devices::{BoundJob, GpuSharing, WorkerDevices};
+pub use self::devices::{BoundJob, ENDED_JOB_TIME, GpuSharing, WorkerDevices};
 use self::endings::Endings;
 use self::executor::JobExecutor;
 pub use self::process::JobProgram;

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::wire::{Addressed, ChildLine, DeviceTotals, SAVE_LINE, Saved};
+use super::wire::{Addressed, ChildLine, DeviceTotals, GpuIdentity, SAVE_LINE, Saved};
 use crate::runtime::config::JOIN_VARIABLE;
 use crate::runtime::fault::MachineFault;
 
@@ -384,8 +384,8 @@ pub struct RunnerOutput {
     fault: Option<ChildEnd>,
     /// The newest job at the time at which the runner ended by itself, and so the likeliest cause.
     suspect: Option<u64>,
-    /// The GPU's PCI address, once it has passed the self-test.
-    pub ready: Option<Option<String>>,
+    /// The GPU, once it has passed the self-test.
+    pub ready: Option<GpuIdentity>,
     compiled: Option<Instant>,
     pub totals: DeviceTotals,
 }
@@ -430,7 +430,7 @@ impl RunnerOutput {
     fn pass(&mut self, Addressed { grant, line }: Addressed<ChildLine>) {
         self.has_spoken = true;
         match (grant, line) {
-            (_, ChildLine::Ready { pci_address }) => self.ready = Some(pci_address),
+            (_, ChildLine::Ready(identity)) => self.ready = Some(identity),
             (_, ChildLine::Load { totals }) => self.totals = totals,
             (_, ChildLine::Compiling) => {
                 if !self.is_compiling() {

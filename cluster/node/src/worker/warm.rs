@@ -9,7 +9,7 @@ use riftmesh_base::mutex::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse};
-use super::wire::DeviceTotals;
+use super::wire::{DeviceTotals, GpuIdentity};
 
 /// The interval between looks at a runner that tests its GPU.
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -69,16 +69,15 @@ impl WarmRunner {
         Ok(process)
     }
 
-    /// Starts the runner and waits for its self-test, which fails if it shows no progress for `silence`. Returns the
-    /// GPU's PCI address, if the driver reports it.
-    pub async fn test(&self, silence: Duration) -> anyhow::Result<Option<String>> {
+    /// Starts the runner and waits for its self-test, which fails if it shows no progress for `silence`.
+    pub async fn test(&self, silence: Duration) -> anyhow::Result<GpuIdentity> {
         let (process, begin) = (self.process().await?, Instant::now());
         let device = &self.name;
         loop {
             let is_closed = process.output().is_closed;
-            if let Some(address) = process.output().ready.clone() {
-                tracing::info!(device, took = ?begin.elapsed(), "the GPU has passed its self-test");
-                return Ok(address);
+            if let Some(identity) = process.output().ready.clone() {
+                tracing::info!(device, identity.model, took = ?begin.elapsed(), "the GPU has passed its self-test");
+                return Ok(identity);
             }
             if is_closed {
                 match process.ended().await {

@@ -54,7 +54,10 @@ async fn each_gpu_has_its_own_folder_of_kernels() {
     let shell = JobProgram::new("/bin/sh", ["-c", script]);
     for (gpu, folder) in [("cuda:0", "kernels/cuda-0"), ("cuda:1", "kernels/cuda-1")] {
         let runner = WarmRunner::new(&shell, gpu, "kernels".as_ref());
-        assert_eq!(runner.test(PATIENT).await.unwrap().unwrap(), folder);
+        assert_eq!(
+            runner.test(PATIENT).await.unwrap().pci_address.unwrap(),
+            folder
+        );
     }
 }
 
@@ -67,7 +70,10 @@ async fn each_job_gets_its_own_result_despite_noise_and_a_slow_neighbour() {
         for _ in $(seq 1000); do echo '{"grant":1,"say":"working"}'; done
         done_with 1; done_with 2; read three; done_with 3; read never"#,
     );
-    assert_eq!(runner.test(PATIENT).await.unwrap().unwrap(), "0000:07:00.0");
+    assert_eq!(
+        runner.test(PATIENT).await.unwrap().pci_address.unwrap(),
+        "0000:07:00.0"
+    );
     let (mut one, mut two) = (start(&runner, 1).await, start(&runner, 2).await);
     assert_eq!((wins(&mut two).await, wins(&mut one).await), (2, 1));
     drop((one, two));

@@ -59,13 +59,10 @@ pub enum ChildLine {
         machine: Option<MachineFault>,
     },
     /// A warm runner's GPU has passed its self-test.
-    Ready {
-        /// The GPU's PCI address, if the driver reports it.
-        pci_address: Option<String>,
-    },
+    Ready(GpuIdentity),
     /// A warm runner is compiling or tuning kernels. Its jobs may wait for that, and are not hung.
     Compiling,
-    /// A warm runner's GPU has computed more batches.
+    /// A warm runner's GPU has done more work.
     Load {
         /// The totals since the runner started.
         totals: DeviceTotals,
@@ -82,7 +79,18 @@ impl ChildLine {
     }
 }
 
-/// The work of a GPU for self-play and matches.
+/// What a GPU's driver says about it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GpuIdentity {
+    pub model: String,
+    /// The PCI address, by which NVIDIA's tools find the GPU. They number GPUs in another order than CUDA.
+    pub pci_address: Option<String>,
+    /// Zero if it is unknown.
+    pub memory_mib: u32,
+}
+
+/// The work of a GPU. All but the rows are that for self-play and matches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceTotals {
     /// The time for which it computed, by its own clock.
@@ -92,6 +100,8 @@ pub struct DeviceTotals {
     pub positions: u64,
     /// The sum of the batches' sizes: the positions and the padding.
     pub padded_positions: u64,
+    #[serde(default)]
+    pub trained_rows: u64,
 }
 
 impl DeviceTotals {
@@ -102,6 +112,7 @@ impl DeviceTotals {
             batches: self.batches + other.batches,
             positions: self.positions + other.positions,
             padded_positions: self.padded_positions + other.padded_positions,
+            trained_rows: self.trained_rows + other.trained_rows,
         }
     }
 }

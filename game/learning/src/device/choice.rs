@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::device::GpuRuntime;
 use crate::device::simulated::SimulatedGpus;
+use crate::device::{GpuFacts, GpuRuntime};
 
 /// The float type of a network's convolutions on a GPU. Weights, sums over the board, logits and losses are always
 /// `f32` (mixed precision).
@@ -35,6 +35,15 @@ impl GpuKind {
     /// The kinds that are hardware, in the order in which `auto` prefers them.
     pub const REAL: [Self; 2] = [Self::Cuda, Self::Wgpu];
 
+    /// Returns the kinds among which `auto` and `all` choose. Vulkan would also find the cards that a person or a
+    /// scheduler has hidden from CUDA.
+    pub fn unnamed() -> &'static [Self] {
+        match std::env::var_os("CUDA_VISIBLE_DEVICES") {
+            Some(_) => &[Self::Cuda],
+            None => &Self::REAL,
+        }
+    }
+
     /// The start of a device's name, and the Cargo feature that builds a real kind in.
     pub fn name(self) -> &'static str {
         match self {
@@ -52,6 +61,11 @@ impl GpuKind {
     /// Like [`devices`](Self::devices), but without a driver that computes on the CPU.
     pub fn hardware_devices(self) -> Option<usize> {
         self.runtime().map(GpuRuntime::hardware_devices)
+    }
+
+    /// Returns the number of graphics cards, which are the only GPUs that are used unasked.
+    pub fn cards(self) -> usize {
+        self.runtime().map_or(0, GpuRuntime::cards)
     }
 
     fn runtime(self) -> Option<&'static dyn GpuRuntime> {
@@ -133,7 +147,7 @@ impl fmt::Display for Gpu {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub enum DeviceChoice {
-    /// The first GPU if this build and machine have one, otherwise the CPU. The result is shown to the user.
+    /// The first graphics card if this build and machine have one, otherwise the CPU. The result is shown to the user.
     #[default]
     Auto,
     Cpu,
@@ -232,8 +246,8 @@ impl Backend {
         match choice {
             DeviceChoice::Cpu => Ok(Self::Cpu),
             DeviceChoice::Auto => {
-                let mut kinds = GpuKind::REAL.into_iter();
-                let found = kinds.find(|kind| kind.hardware_devices() > Some(0));
+                let mut kinds = GpuKind::unnamed().iter().copied();
+                let found = kinds.find(|kind| kind.cards() > 0);
                 Ok(found.map_or(Self::Cpu, |kind| Self::Gpu(Gpu::first(kind))))
             }
             DeviceChoice::Gpu(wanted) => match wanted.kind.devices() {
@@ -258,12 +272,11 @@ impl Backend {
         Ok(self)
     }
 
-    /// Returns the GPU's PCI address, such as `0000:07:00.0`. Unlike the device number, it is the same in every tool.
-    /// Returns `None` for the CPU, or if the driver does not report it.
-    pub fn pci_address(self) -> Option<String> {
+    /// Returns what the driver says about the GPU, or `None` for the CPU and for a GPU that cannot be opened.
+    pub fn facts(self) -> Option<GpuFacts> {
         match self {
             Self::Cpu => None,
-            Self::Gpu(gpu) => gpu.runtime().pci_address(gpu),
+            Self::Gpu(gpu) => gpu.runtime().facts(gpu).ok(),
         }
     }
 }

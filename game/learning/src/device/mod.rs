@@ -7,6 +7,8 @@ pub mod burn;
 pub mod choice;
 pub mod load;
 pub(crate) mod matmul;
+#[cfg(any(feature = "gpu", test))]
+mod memory;
 pub(crate) mod networks;
 mod queue;
 pub(crate) mod simulated;
@@ -41,6 +43,25 @@ pub struct DeviceFault {
     pub reason: String,
 }
 
+impl DeviceFault {
+    /// True if the device had no room for a tensor. burn reports that only in words.
+    pub fn is_lack_of_memory(&self) -> bool {
+        let reason = self.reason.to_lowercase().replace(['-', '_'], " ");
+        let signs = ["out of memory", "out of device memory", "can't allocate"];
+        signs.iter().any(|sign| reason.contains(sign))
+    }
+}
+
+/// What a GPU's driver says about it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GpuFacts {
+    pub model: String,
+    /// The PCI address, such as `0000:07:00.0`. Unlike the device's number, it is the same in every tool.
+    pub pci_address: Option<String>,
+    pub memory_bytes: Option<u64>,
+    pub tensor_bytes_max: u64,
+}
+
 #[derive(Debug, Clone)]
 pub struct ComputedBatch {
     /// One evaluation per position, in order.
@@ -73,7 +94,10 @@ pub(crate) trait GpuRuntime: Sync {
     /// Returns the number of real GPUs. They come before a driver that computes on the CPU, whose batches are small.
     fn hardware_devices(&self) -> usize;
 
-    fn pci_address(&self, gpu: Gpu) -> Option<String>;
+    /// Returns the number of graphics cards. They come before integrated GPUs, which hardly beat their processors.
+    fn cards(&self) -> usize;
+
+    fn facts(&self, gpu: Gpu) -> Result<GpuFacts, DeviceFault>;
 
     /// Compiles and runs a few kernels, and checks their results.
     fn self_test(&self, gpu: Gpu) -> Result<(), DeviceFault>;

@@ -18,7 +18,7 @@ use riftmesh_base::mutex::Mutex;
 use riftmesh_rules::Board;
 
 use super::staging::{LogitPlaces, StagedInput};
-use super::{ComputedBatch, DeviceFault, GpuNet, GpuRuntime, Products};
+use super::{ComputedBatch, DeviceFault, GpuFacts, GpuNet, GpuRuntime, Products};
 use crate::device::choice::Gpu;
 use crate::device::matmul;
 use crate::device::trainer::{CpuTrainer, Trainer, TrainerState};
@@ -33,7 +33,7 @@ use crate::net::weights::{SEATS, Weights};
 /// return pseudo-random numbers. Training still computes on the CPU.
 const BATCH_TIME: &str = "RIFTMESH_SIMULATED_BATCH_TIME";
 /// `N` or `N:FILE`. After a process's first `N` batches and training steps, all others fail. With `FILE` they fail only
-/// while it exists, so that a test can repair the device of a running node.
+/// while it exists, so that a test can repair the device of a running node, and its text begins the driver's message.
 const FAULT: &str = "RIFTMESH_SIMULATED_FAULT";
 
 static SIMULATION: LazyLock<Result<GpuSimulation, DeviceFault>> = LazyLock::new(|| {
@@ -60,8 +60,15 @@ impl GpuRuntime for SimulatedGpus {
         }
     }
 
-    fn pci_address(&self, _gpu: Gpu) -> Option<String> {
-        None
+    fn cards(&self) -> usize {
+        0
+    }
+
+    fn facts(&self, _gpu: Gpu) -> Result<GpuFacts, DeviceFault> {
+        Ok(GpuFacts {
+            model: "simulated".to_owned(),
+            ..GpuFacts::default()
+        })
     }
 
     fn self_test(&self, _gpu: Gpu) -> Result<(), DeviceFault> {
@@ -136,7 +143,11 @@ impl GpuSimulation {
         let before = self.calls.fetch_add(1, Ordering::Relaxed);
         match &self.fault {
             Some((count, file)) if before >= *count && file.iter().all(|file| file.exists()) => {
-                let reason = format!("{FAULT} injected a fault after {count} batches and steps");
+                let text = file
+                    .as_ref()
+                    .and_then(|it| std::fs::read_to_string(it).ok());
+                let reason = text.unwrap_or_default()
+                    + &format!("{FAULT} injected a fault after {count} batches and steps");
                 Err(DeviceFault { reason })
             }
             _ => Ok(()),

@@ -29,7 +29,7 @@ impl TrainerState {
     }
 }
 
-/// Owns a [`TrainerState`] and changes it. On a GPU only the methods that return numbers wait for the newest step.
+/// Owns a [`TrainerState`] and changes it. On a GPU, most steps return before they are computed.
 ///
 /// Every method that returns a [`DeviceFault`] does so if the device is out of memory, is lost, or cannot compile a
 /// kernel.
@@ -60,7 +60,7 @@ pub trait Trainer {
     fn state(&mut self) -> Result<TrainerState, DeviceFault>;
 }
 
-/// Creates the trainer for `backend`, which takes at most `batch` rows at a time.
+/// Creates the trainer for `backend`, whose steps have at most `batch` rows.
 pub fn trainer(
     backend: Backend,
     state: TrainerState,

@@ -21,7 +21,8 @@ use crate::{CpuNet, CpuPrecision};
 const POSITIONS_MAX: usize = 16;
 /// Large networks are compared on fewer positions, which together take about this many operations.
 const OPERATIONS: f64 = 4e8;
-const STEPS: usize = 20;
+/// These include the optimiser's first refreshes of its bases, and a whole period between two.
+const STEPS: usize = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Disagreement {
@@ -32,7 +33,7 @@ pub struct Disagreement {
     pub values: f64,
     /// The norm of the gradient difference, relative to the norm of the gradient.
     pub gradient: f64,
-    /// For a GPU: the relative difference from the CPU in the loss after 20 optimiser steps.
+    /// For a GPU: the relative difference from the CPU in the loss after 40 steps of SOAP.
     pub steps: Option<f64>,
 }
 
@@ -116,7 +117,6 @@ impl NetBenchmark {
         let settings = OptimizerSettings {
             rate: 3e-4,
             warmup_steps: 5,
-            refresh_steps: 0,
             ..OptimizerSettings::default()
         };
         let train = |backend, rows: &[TrainingRow]| -> Result<(Weights, f64), DeviceFault> {

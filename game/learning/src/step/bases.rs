@@ -11,12 +11,12 @@ use crate::net::kernels::dispatch;
 use crate::net::weights::TensorSpec;
 
 /// The weight of a new gradient in a covariance.
-const COVARIANCE_SHARE: f32 = 0.02;
+pub(crate) const COVARIANCE_SHARE: f32 = 0.02;
 /// A direction without gradients keeps this much of its vector, so that a basis stays complete.
 const DAMPING: f32 = 1e-6;
 
 /// Returns the sizes of the axes that have a basis. The taps of a kernel are one axis, and a bias has none.
-fn axis_sizes(tensor: &TensorSpec) -> Vec<usize> {
+pub(crate) fn axis_sizes(tensor: &TensorSpec) -> Vec<usize> {
     match tensor.shape[..] {
         [outputs, inputs, rows, columns] => vec![outputs, inputs, rows * columns],
         [rows, columns] => vec![rows, columns],
@@ -98,6 +98,59 @@ impl<'a> TensorBases<'a> {
             let change = axis.refresh();
             moment.copy_from_slice(&transposed_product(moment, &change, axis.size));
         }
+    }
+}
+
+/// The bases as a GPU takes them: two lists with one square matrix for each axis of each tensor.
+#[cfg(feature = "burn")]
+pub(crate) struct BasisLists {
+    pub vectors: Vec<f32>,
+    pub covariances: Vec<f32>,
+}
+
+#[cfg(feature = "burn")]
+impl BasisLists {
+    /// Separates the `bases` of an optimiser's state.
+    pub(crate) fn of(tensors: &[TensorSpec], mut bases: &[f32]) -> Self {
+        let mut lists = [Vec::new(), Vec::new()];
+        for size in tensors.iter().flat_map(axis_sizes) {
+            for list in &mut lists {
+                list.extend_from_slice(bases.split_off(..size * size).unwrap_or_default());
+            }
+        }
+        let [vectors, covariances] = lists;
+        Self {
+            vectors,
+            covariances,
+        }
+    }
+
+    /// The inverse of [`Self::of`].
+    pub(crate) fn joined(mut self, tensors: &[TensorSpec]) -> Vec<f32> {
+        let axes = self.axes(tensors).into_iter();
+        let parts = axes.flat_map(|axis| [axis.basis, axis.covariance]);
+        Vec::from_iter(parts).concat()
+    }
+
+    /// Moves the bases towards the eigenvectors. Returns the list of the matrices that turn a moment with them.
+    pub(crate) fn refresh(&mut self, tensors: &[TensorSpec]) -> Vec<f32> {
+        use rayon::prelude::*;
+        let axes = self.axes(tensors).into_par_iter();
+        let changes: Vec<_> = axes.map(|mut axis| axis.refresh()).collect();
+        changes.concat()
+    }
+
+    fn axes(&mut self, tensors: &[TensorSpec]) -> Vec<Axis<'_>> {
+        let (mut vectors, mut covariances) = (&mut self.vectors[..], &mut self.covariances[..]);
+        let axis = |size: usize| {
+            Some(Axis {
+                size,
+                basis: vectors.split_off_mut(..size * size)?,
+                covariance: covariances.split_off_mut(..size * size)?,
+            })
+        };
+        let sizes = tensors.iter().flat_map(axis_sizes);
+        sizes.filter_map(axis).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //! parameters of [`crate::net::weights`].
 //!
 //! burn's AdamW is not used because weight decay must skip biases and the state must resume bit-exactly from a
-//! safetensors file. A GPU makes the same update in `burn::BurnTrainer`, but always in the standard basis.
+//! safetensors file. A GPU makes the same update in `device::burn`.
 
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub(crate) const BETA_1: f32 = 0.9;
 pub(crate) const BETA_2: f32 = 0.99;
 pub(crate) const EPSILON: f32 = 1e-8;
 /// Whatever the gradients, Adam's squared first moment is at most this many times its second. That bounds its steps.
-const MOMENT_RATIO_MAX: f32 =
+pub(crate) const MOMENT_RATIO_MAX: f32 =
     (1.0 - BETA_1) * (1.0 - BETA_1) / (1.0 - BETA_2) / (1.0 - BETA_1 * BETA_1 / BETA_2);
 
 /// The numbers that all parameters share in one step, on any device.
@@ -31,6 +31,10 @@ pub(crate) struct StepFactors {
     pub unbias_2: f32,
     /// The share of itself that the moving average keeps.
     pub keep: f32,
+    /// True if the gradient enters the covariances.
+    pub is_observed: bool,
+    /// True if the bases are refreshed after the step.
+    pub is_refreshed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -38,11 +42,11 @@ pub(crate) struct StepFactors {
 pub struct OptimizerSettings {
     /// Learning rate after the warm-up.
     pub rate: f32,
-    /// Steps over which the rate rises from zero.
+    /// Steps over which the rate rises from zero. The moments need that many gradients, whatever the batch.
     pub warmup_steps: u64,
-    /// The total step count, including ancestor models, after which the learning rate decays with the inverse square
-    /// root of the step. This schedule does not need to know the final step.
-    pub hold_steps: u64,
+    /// The rows trained on, with repeats and with those of ancestors, after which the rate falls with their inverse
+    /// square root. This schedule does not need to know the end of the run.
+    pub hold_rows: u64,
     /// Weight decay of convolution and linear weights, per unit of learning rate.
     pub decay: f32,
     /// The maximum norm of the whole gradient. Larger gradients are scaled down.
@@ -58,7 +62,7 @@ impl Default for OptimizerSettings {
         Self {
             rate: 3e-3,
             warmup_steps: 100,
-            hold_steps: 20_000,
+            hold_rows: hold_rows(NetShape::Tiny),
             // Times the rate, this must stay well above the precision of `f32`.
             decay: 1e-2,
             clip: 1.0,
@@ -68,22 +72,32 @@ impl Default for OptimizerSettings {
     }
 }
 
+/// A larger network has more to learn, so its rate holds for 36 rows for each weight of its trunk.
+fn hold_rows(shape: NetShape) -> u64 {
+    let trunk_weights = 2 * shape.blocks() * 9 * shape.channels().pow(2);
+    36 * trunk_weights as u64
+}
+
 impl OptimizerSettings {
     /// Returns the settings for networks of `shape`. The tiny shape uses the defaults.
     pub fn of(shape: NetShape) -> Self {
-        let mut settings = Self::default();
-        if shape != NetShape::Tiny {
-            settings.rate = 1e-3;
+        let usual = Self::default();
+        Self {
+            rate: match shape {
+                NetShape::Tiny => usual.rate,
+                _ => 1e-3,
+            },
+            hold_rows: hold_rows(shape),
+            ..usual
         }
-        settings
     }
 
-    /// Returns the settings with the decayed learning rate for `step`, which includes the steps of ancestor models.
-    /// Warm-up is applied separately, by the optimiser's own step count.
+    /// Returns the settings with the learning rate after this many `rows`, which include those of ancestors. Warm-up is
+    /// applied separately, by the optimiser's own step count.
     #[must_use]
-    pub fn at(&self, step: u64) -> Self {
-        let fall = match step > self.hold_steps {
-            true => (self.hold_steps as f32 / step as f32).sqrt(),
+    pub fn after(&self, rows: u64) -> Self {
+        let fall = match rows > self.hold_rows {
+            true => (self.hold_rows as f32 / rows as f32).sqrt(),
             false => 1.0,
         };
         let rate = self.rate * fall;
@@ -98,6 +112,9 @@ impl OptimizerSettings {
             self.rate
         };
         let power = step.min(1 << 20) as i32;
+        let every = self.refresh_steps;
+        // Every other gradient is enough for the covariances.
+        let is_observed = every > 0 && !step.is_multiple_of(2);
         StepFactors {
             rate,
             decay: rate * self.decay,
@@ -105,6 +122,9 @@ impl OptimizerSettings {
             unbias_2: 1.0 - BETA_2.powi(power),
             // Below its limit, the average covers about the last tenth of all steps.
             keep: self.average.min((step as f32 + 1.0) / (step as f32 + 10.0)),
+            is_observed,
+            // The first bases are far from the eigenvectors.
+            is_refreshed: step.is_multiple_of(every) || (is_observed && step < every),
         }
     }
 }
@@ -148,22 +168,14 @@ impl OptimizerState {
         let norm = norm(gradient);
         let clip = settings.clip;
         let scale = if norm > clip { clip / norm } else { 1.0 };
-        let (steps, factors) = (self.steps, settings.factors(self.steps));
-        let every = settings.refresh_steps;
-        if every > 0 && self.bases.is_empty() {
-            self.bases = bases::standard(layout.tensors());
-        } else if every == 0 && !self.bases.is_empty() {
-            self.drop_bases(layout);
-        }
-        // Every other gradient is enough for the covariances. The first bases are far from the eigenvectors.
-        let is_observed = every > 0 && !steps.is_multiple_of(2);
-        let is_refreshed = steps.is_multiple_of(every) || (is_observed && steps < every);
+        let factors = settings.factors(self.steps);
+        self.fit_bases(settings, layout);
         self.tensors(layout).into_par_iter().for_each(|mut tensor| {
             let own = gradient[tensor.spec.range.clone()].iter();
             let own = own.map(|value| flushed(value * scale)).collect();
-            let rotated = tensor.bases.enter(own, is_observed);
+            let rotated = tensor.bases.enter(own, factors.is_observed);
             tensor.update(rotated, factors);
-            if is_refreshed {
+            if factors.is_refreshed {
                 tensor.refresh();
             }
         });
@@ -173,8 +185,17 @@ impl OptimizerState {
         }
     }
 
-    /// Converts the moments to the standard basis and drops the bases, for a trainer that has no others.
-    pub fn drop_bases(&mut self, layout: &Layout) {
+    /// Adds or drops the bases if the state comes from the other kind of optimiser than that of `settings`.
+    pub(crate) fn fit_bases(&mut self, settings: &OptimizerSettings, layout: &Layout) {
+        match (settings.refresh_steps > 0, self.bases.is_empty()) {
+            (true, true) => self.bases = bases::standard(layout.tensors()),
+            (false, false) => self.drop_bases(layout),
+            (true, false) | (false, true) => {}
+        }
+    }
+
+    /// Converts the moments to the standard basis.
+    fn drop_bases(&mut self, layout: &Layout) {
         for tensor in self.tensors(layout) {
             let first = tensor.bases.leave(tensor.first_moment.to_vec());
             tensor.first_moment.copy_from_slice(&first);
@@ -348,14 +369,14 @@ mod tests {
         }
     }
 
-    /// The rate is constant until `hold_steps`, then falls monotonically, to half at four times that step.
+    /// The rate is constant until `hold_rows`, then falls monotonically, to half at four times those rows.
     #[test]
-    fn learning_rate_decays_after_hold_steps() {
+    fn learning_rate_decays_after_hold_rows() {
         let settings = OptimizerSettings::of(NetShape::Parity);
-        let rate = |step| settings.at(step).rate;
-        assert_eq!((rate(1), rate(settings.hold_steps)), (1e-3, 1e-3));
-        assert_eq!(rate(4 * settings.hold_steps), 0.5e-3);
-        let rates: Vec<f32> = (0..100).map(|part| rate(part * 1_000)).collect();
+        let rate = |rows| settings.after(rows).rate;
+        assert_eq!((rate(1), rate(settings.hold_rows)), (1e-3, 1e-3));
+        assert_eq!(rate(4 * settings.hold_rows), 0.5e-3);
+        let rates: Vec<f32> = (0..100).map(|part| rate(part * 1_000_000)).collect();
         assert!(rates.is_sorted_by(|a, b| a >= b), "{rates:?}");
         let tiny = OptimizerSettings::of(NetShape::Tiny);
         assert_eq!(tiny, OptimizerSettings::default());
@@ -365,7 +386,8 @@ mod tests {
     fn the_default_decay_survives_rounding_late_in_a_run() {
         for shape in NetShape::ALL {
             let step = 10_000_000;
-            assert!(1.0 - OptimizerSettings::of(shape).at(step).factors(step).decay < 1.0);
+            let settings = OptimizerSettings::of(shape).after(step * 512);
+            assert!(1.0 - settings.factors(step).decay < 1.0);
         }
     }
 

@@ -1,11 +1,15 @@
 //! Loads and validates the games of a training run.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread;
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rayon::prelude::*;
 use riftmesh_base::Seed;
+use riftmesh_rules::Configuration;
 
 use super::window::WindowGame;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
@@ -18,17 +22,16 @@ use super::{TrainError, TrainJob, TrainSettings};
 
 /// Windows up to this size are read whole if they fit, so that even a short run has validation games.
 const SAMPLE_ROWS_MIN: f64 = 8_000.0;
-/// One in this many rows of a sample is among the window's newest, of which it leaves none out. So the loop misses no
+/// One in this many rows that a run reads is among the window's newest, of which it leaves none out. So the loop misses no
 /// row while it makes this many draws for each new one, as far as [`reads_newest_rows`] holds.
 pub const DRAWS_PER_NEWEST_ROW: f64 = 2.0;
 
 /// The key of a manifest's metric: the share of the window's rows that come from games with the pie rule.
 pub const PIE_RULE_SHARE: &str = "pie_rule_share";
 
-/// True if a run of `draws` rows, stored in `row_bytes` each, uses one sample and all of it. Others draw at random.
-pub fn reads_newest_rows(settings: &TrainSettings, draws: f64, row_bytes: f64) -> bool {
-    let fitting = settings.sample_bytes_max as f64 / row_bytes;
-    (SAMPLE_ROWS_MIN..=fitting).contains(&(draws / (1.0 - settings.validation_share)))
+/// True if a run of `draws` rows uses all that it reads. A shorter one draws at random.
+pub fn reads_newest_rows(settings: &TrainSettings, draws: f64) -> bool {
+    draws / (1.0 - settings.validation_share) >= SAMPLE_ROWS_MIN
 }
 
 /// The window, and its first sample.
@@ -46,6 +49,11 @@ pub(super) struct GameSample {
 
 /// The segments that a run draws from. It reads only random samples, whose cost does not grow with the window.
 pub(super) struct SampledWindow {
+    configuration: Configuration,
+    seed: Seed,
+    validation_share: f64,
+    /// The number of the job's segments, with those that are damaged or before the window.
+    named: usize,
     segments: Vec<SegmentIndex>,
     rows: u64,
     /// The share of each segment's games in a sample.
@@ -54,30 +62,50 @@ pub(super) struct SampledWindow {
     pub sample_steps: u64,
 }
 
+/// A sample that is being read, and the report on its games.
+pub(super) struct SampleReader(
+    Receiver<thread::Result<Result<(GameSample, GameValidationReport), TrainError>>>,
+);
+
+impl SampleReader {
+    pub fn wait(self) -> Result<(GameSample, GameValidationReport), TrainError> {
+        match self.0.recv() {
+            Ok(read) => read.unwrap_or_else(|panic| resume_unwind(panic)),
+            Err(_) => unreachable!("the reader sends its result or its panic"),
+        }
+    }
+}
+
 impl SampledWindow {
-    fn new(segments: Vec<SegmentIndex>, settings: &TrainSettings) -> Self {
+    fn new(segments: Vec<SegmentIndex>, job: &TrainJob) -> Self {
+        let settings = &job.settings;
         let rows: u64 = segments.iter().map(|segment| segment.rows).sum();
         let rows_per_step = settings.batch as f64 / (1.0 - settings.validation_share);
         let needed = ((settings.steps_max as f64 * rows_per_step).max(SAMPLE_ROWS_MIN)
             / rows as f64)
             .min(1.0);
-        let fitting = settings.sample_bytes_max as f64 / bytes(&segments) as f64;
-        let (shares, sample_steps) = match fitting < needed {
-            // All samples are alike, so favouring the newest rows would repeat them many times.
-            true => (
-                vec![fitting; segments.len()],
-                ((fitting * rows as f64 / rows_per_step) as u64).max(1),
-            ),
-            false => {
-                let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
-                (newest_first(&sizes, needed), u64::MAX)
-            }
+        let excess = needed * bytes(&segments) as f64 / settings.sample_bytes_max as f64;
+        // Of several samples, two are in memory at once.
+        let samples = if excess > 1.0 {
+            (2.0 * excess).ceil()
+        } else {
+            1.0
         };
+        let sample_steps = match excess > 1.0 {
+            true => (needed * rows as f64 / rows_per_step / samples).ceil() as u64,
+            false => u64::MAX,
+        };
+        let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
+        let shares = newest_first(&sizes, needed).into_iter();
         Self {
+            configuration: job.configuration,
+            seed: job.seed,
+            validation_share: settings.validation_share,
+            named: job.segments.len(),
             segments,
             rows,
-            shares,
-            sample_steps,
+            shares: shares.map(|share| share / samples).collect(),
+            sample_steps: sample_steps.max(1),
         }
     }
 
@@ -88,18 +116,32 @@ impl SampledWindow {
         (rows > 0).then(|| rows as f64 / self.rows as f64)
     }
 
+    /// Begins to read the sample with this `number`, beside the caller's work.
+    pub fn start_reading(self: &Arc<Self>, number: u64) -> Result<SampleReader, TrainError> {
+        let (window, (sender, receiver)) = (Arc::clone(self), sync_channel(1));
+        // The caller may wait on a thread of rayon's global pool, and a step on the CPU needs that pool.
+        let threads = rayon::ThreadPoolBuilder::new().num_threads(rayon::current_num_threads());
+        threads.build()?.spawn(move || {
+            // The validator of an earlier sample would refuse the games that are in both.
+            let mut gate = GameValidator::new();
+            let read = catch_unwind(AssertUnwindSafe(|| {
+                let sample = window.sample(number, &mut gate)?;
+                Ok((sample, gate.report(window.configuration.players())))
+            }));
+            // The run may have stopped meanwhile.
+            drop(sender.send(read));
+        });
+        Ok(SampleReader(receiver))
+    }
+
     /// Reads and validates the sample with this `number`, on all cores. The result does not depend on them.
-    pub fn sample(
-        &self,
-        job: &TrainJob,
-        number: u64,
-        gate: &mut GameValidator,
-    ) -> Result<GameSample, TrainError> {
+    fn sample(&self, number: u64, gate: &mut GameValidator) -> Result<GameSample, TrainError> {
         let segments = self.segments.par_iter().enumerate();
         let samples: Vec<_> = segments
             .map(|(place, segment)| {
-                let seed = job.seed.derive("sample", place as u64);
-                sample_segment(job, segment, game_filter(seed, self.shares[place], number))
+                let seed = self.seed.derive("sample", place as u64);
+                let is_wanted = game_filter(seed, self.shares[place], number);
+                sample_segment(self.configuration, segment, is_wanted)
             })
             .collect();
         let (mut training, mut validation) = (Vec::new(), Vec::new());
@@ -108,7 +150,7 @@ impl SampledWindow {
             for (record, checked) in sample.unwrap_or_default() {
                 if let Ok(outline) = gate.admit_replayed(&segment.header, &record, checked) {
                     let game = WindowGame::new(&segment.header, record, outline);
-                    match game.is_held_out(job.settings.validation_share) {
+                    match game.is_held_out(self.validation_share) {
                         true => validation.push(game),
                         false => training.push(game),
                     }
@@ -117,7 +159,7 @@ impl SampledWindow {
         }
         if training.iter().all(|game| game.rows() == 0) {
             return Err(TrainError::NoRows {
-                segments: job.segments.len(),
+                segments: self.named,
                 rejected: gate.rejected.clone(),
             });
         }
@@ -129,7 +171,7 @@ impl SampledWindow {
 }
 
 /// Returns the share of each segment in a sample with this `share` of all rows. `sizes` has their rows, oldest first.
-fn newest_first(sizes: &[u64], share: f64) -> Vec<f64> {
+pub fn newest_first(sizes: &[u64], share: f64) -> Vec<f64> {
     let part = share / DRAWS_PER_NEWEST_ROW;
     let skipped = (1.0 - share) / (1.0 - part);
     let mut older = (1.0 - part) * sizes.iter().sum::<u64>() as f64;
@@ -174,14 +216,14 @@ fn game_filter(seed: Seed, share: f64, number: u64) -> impl FnMut() -> bool {
 }
 
 fn sample_segment(
-    job: &TrainJob,
+    configuration: Configuration,
     segment: &SegmentIndex,
     mut is_wanted: impl FnMut() -> bool,
 ) -> Result<Vec<CheckedGame>, SegmentError> {
     let mut games = Vec::new();
     for record in segment.read_games(|_| is_wanted())? {
         let record = record?;
-        let checked = outline(job.configuration, segment.header.options(), &record);
+        let checked = outline(configuration, segment.header.options(), &record);
         games.push((record, checked));
     }
     Ok(games)
@@ -195,8 +237,8 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
         Some(window) => window.segments(&sizes),
         None => segments.len(),
     };
-    let window = SampledWindow::new(segments.split_off(sizes.len() - used), &job.settings);
-    let first = window.sample(job, 0, &mut gate)?;
+    let window = SampledWindow::new(segments.split_off(sizes.len() - used), job);
+    let first = window.sample(0, &mut gate)?;
     let games = || first.training.iter().chain(&*first.validation);
     let mut range = DataRange {
         segments: used as u64,

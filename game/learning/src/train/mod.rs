@@ -31,7 +31,7 @@ use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{OptimizerSettings, OptimizerState};
 use crate::step::optimizer_file::optimizer_to_bytes;
 pub use crate::step::value_target::ValueTarget;
-pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
+pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, newest_first, reads_newest_rows};
 pub use growth::{growth_steps, trained_dims};
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
@@ -49,7 +49,7 @@ pub struct TrainSettings {
     /// The window size, or `None` to use all given segments.
     pub window: Option<WindowSettings>,
     /// The stored size of the games that are in memory at once, where they take up to five times as much. A run that
-    /// needs more reads one random sample of the window after another.
+    /// needs more reads its games in several samples, one after the other.
     pub sample_bytes_max: u64,
     /// The fraction of games held out for validation.
     pub validation_share: f64,

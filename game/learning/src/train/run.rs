@@ -1,5 +1,6 @@
 //! The training loop: steps, validation, early stopping and the final checkpoint.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::resume::{ResumeMetadata, TrainResumeState};
@@ -8,13 +9,13 @@ use crate::device::DeviceFault;
 use crate::device::choice::Backend;
 use crate::device::trainer::{Trainer, TrainerState, trainer};
 use crate::encode::frame::Frame;
-use crate::games::game_validation::{GameValidationReport, GameValidator};
+use crate::games::game_validation::GameValidationReport;
 use crate::net::checkpoint::{Checkpoint, DataRange};
 use crate::net::weights::Weights;
 use crate::step::loss::HeadLosses;
 use crate::step::rows::TrainingRow;
 
-use super::data::{GameSample, PIE_RULE_SHARE, SampledWindow, load_data};
+use super::data::{GameSample, PIE_RULE_SHARE, SampleReader, SampledWindow, load_data};
 use super::growth::first_weights;
 use super::stream::{RowStream, RowStreamSettings};
 use super::{
@@ -27,7 +28,9 @@ const REPORT_EVERY: u64 = 20;
 pub(super) struct Run<'a> {
     job: &'a TrainJob,
     trainer: Box<dyn Trainer>,
-    window: SampledWindow,
+    window: Arc<SampledWindow>,
+    /// The sample after the current one, which is read while the steps go on.
+    next_sample: Option<SampleReader>,
     gate: GameValidationReport,
     /// The rows of the current sample, or `None` if the next step has to read one.
     stream: Option<RowStream>,
@@ -65,7 +68,8 @@ impl<'a> Run<'a> {
         Ok(Self {
             job,
             trainer: trainer(backend, state, frame, job.settings.batch)?,
-            window: data.window,
+            window: Arc::new(data.window),
+            next_sample: None,
             gate: data.gate,
             stream,
             validation,
@@ -131,25 +135,31 @@ impl<'a> Run<'a> {
     fn step(&mut self) -> Result<(), TrainError> {
         let settings = &self.job.settings;
         let parent = self.job.parent.as_ref();
-        let before = parent.map_or(0, |parent| parent.manifest.steps);
-        let schedule = settings.optimizer.at(before + self.taken() + 1);
+        let before = parent.map_or(0, |parent| parent.manifest.rows);
+        let own = (self.taken() + 1) * settings.batch as u64;
+        let schedule = settings.optimizer.after(before.saturating_add(own));
         let asked = Instant::now();
         let mut stream = self.stream.take().map_or_else(|| self.read_sample(), Ok)?;
+        let next = self.taken() / self.window.sample_steps + 1;
+        let is_needed = next.saturating_mul(self.window.sample_steps) < settings.steps_max;
+        if is_needed && self.next_sample.is_none() {
+            self.next_sample = Some(self.window.start_reading(next)?);
+        }
         let rows = stream.draw(settings.batch);
         self.waited_for_rows += asked.elapsed();
         self.trainer.step(rows, &settings.loss, &schedule)?;
         self.notes.steps += 1;
-        // A spent sample is freed before the next is read.
+        // A spent sample is freed before the one after the next is read.
         self.stream = (!self.taken().is_multiple_of(self.window.sample_steps)).then_some(stream);
         Ok(())
     }
 
     fn read_sample(&mut self) -> Result<RowStream, TrainError> {
         let number = self.taken() / self.window.sample_steps;
-        // The validator of an earlier sample would refuse the games that are in both.
-        let mut gate = GameValidator::new();
-        let sample = self.window.sample(self.job, number, &mut gate)?;
-        self.gate.add(gate.report(self.job.configuration.players()));
+        let reader = self.next_sample.take();
+        let reader = reader.map_or_else(|| self.window.start_reading(number), Ok)?;
+        let (sample, report) = reader.wait()?;
+        self.gate.add(report);
         row_stream(self.job, &self.notes, &self.window, sample)
     }
 

@@ -98,7 +98,7 @@ mod with_burn {
         precision: Precision,
     ) -> BurnTrainer {
         let state = TrainerState::fresh(weights);
-        BurnTrainer::new(state, frame, batch, &Device::flex(), precision).unwrap()
+        BurnTrainer::new(&state, frame, batch, &Device::flex(), precision).unwrap()
     }
 
     /// Compares the losses and every tensor's gradient with burn's. The tolerances are:
@@ -203,8 +203,33 @@ mod with_burn {
         assert_eq!(reused.gradient(&other, &few, &loss), fresh);
     }
 
-    /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a
-    /// short batch that it pads.
+    /// The two trainers go on from a state with bases, through two refreshes.
+    #[test]
+    fn soap_agrees_with_burn() {
+        let (weights, frame) = (noisy_weights(hex8(), 8, 1, 5), Frame::of(Board::Hex8));
+        let (rows, loss) = (rows(hex8(), 12), LossWeights::default());
+        let settings = OptimizerSettings {
+            refresh_steps: 2,
+            ..OptimizerSettings::default()
+        };
+        let run = |trainer: &mut dyn Trainer, steps| {
+            for rows in rows.chunks(4).cycle().take(steps) {
+                trainer.step(rows, &loss, &settings).unwrap();
+            }
+            trainer.state().unwrap()
+        };
+        let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame, 4).unwrap();
+        let start = run(cpu.as_mut(), 12);
+        let mut burn = BurnTrainer::new(&start, frame, 4, &Device::flex(), Precision::F32).unwrap();
+        assert_eq!(burn.state().unwrap(), start);
+        let [ours, theirs] = [run(cpu.as_mut(), 4), run(&mut burn, 4)].map(|it| it.optimizer);
+        let apart = |a: &[f32], b: &[f32]| norm(a.iter().zip(b).map(|(a, b)| a - b));
+        let share = apart(&ours.live, &theirs.live) / apart(&ours.live, &start.optimizer.live);
+        assert!(share < 5e-2, "{share}");
+    }
+
+    /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average and the best weights. It
+    /// takes a batch in two passes, and pads the second.
     #[test]
     fn optimiser_steps_agree_with_burn() {
         let (weights, frame) = (noisy_weights(hex8(), 8, 1, 5), Frame::of(Board::Hex8));
@@ -231,7 +256,7 @@ mod with_burn {
         };
         let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame, 4).unwrap();
         let (our_losses, ours) = run(cpu.as_mut());
-        let (their_losses, theirs) = run(&mut with_burn(&weights, frame, 4, Precision::F32));
+        let (their_losses, theirs) = run(&mut with_burn(&weights, frame, 3, Precision::F32));
         assert_eq!((their_losses.len(), theirs.optimizer.steps), (5, 4));
         for (ours, theirs) in our_losses.iter().zip(&their_losses) {
             assert!(

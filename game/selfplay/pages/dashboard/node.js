@@ -7,7 +7,7 @@ import { drainButton } from "./actions.js";
 import { eventsCard } from "./events.js";
 import { runningCard } from "./jobs.js";
 import { logCard } from "./log.js";
-import { memoryMeter, nodeBadges, troubleOf, watchMembers } from "./nodes.js";
+import { gpuWork, memoryMeter, nodeBadges, troubleOf, watchMembers } from "./nodes.js";
 import { actions, fields, joined, loaded, meter, muted, prose, titleCard } from "./parts.js";
 import { problemsCard, problemsOf } from "./problems.js";
 import { OFTEN } from "./sources.js";
@@ -32,9 +32,10 @@ function nodeFields(member) {
       meter(`${report.load.cpu_percent}% of ${counted(report.load.cores, "core")}`, report.load.cpu_percent, 100),
     Memory: report && memoryMeter(report.load),
     GPUs: report?.devices.flatMap((gpu) => [
-      html("div", {}, `${gpu.model}, driver ${gpu.driver}`),
+      html("div", {}, joined(gpu.name, gpu.model, gpu.driver && `driver ${gpu.driver}`)),
+      html("div", {}, gpuWork(gpu)),
       gpu.busy_percent !== null && meter(`${gpu.busy_percent}% busy`, gpu.busy_percent, 100),
-      gpu.memory_mib > 0 && memoryMeter(gpu),
+      gpu.memory_used_mib > 0 && memoryMeter(gpu),
     ]),
     Zone: member.zone,
     Labels: joined(...member.labels),

@@ -1,7 +1,7 @@
 // The list of nodes. Those that need attention come first, and those that are gone are folded away.
 
 /** @import { Source } from "./sources.js" */
-/** @import { Context, Member, Memory, Status } from "./types" */
+/** @import { Context, Gpu, Member, Memory, Status } from "./types" */
 import { html } from "../dom.js";
 import { count, counted } from "../format.js";
 import { filter, filters, footer, isFound, meets, paged, tally } from "./lists.js";
@@ -31,6 +31,10 @@ const isFolded = (member) => isGone(member) && member.role !== "voter";
 
 /** @param {Member} member */
 export const troubleOf = ({ work, resting }) => work?.drained_for ?? resting ?? work?.trouble;
+
+/** @param {Gpu} gpu */
+export const gpuWork = ({ state, positions_per_second: positions, rows_per_second: rows }) =>
+  joined(state, positions > 0 && `${count(positions)} positions/s`, rows > 0 && `${count(rows)} rows/s`);
 
 /** @param {Member} member */
 function stateOf(member) {
@@ -122,9 +126,10 @@ const nodeTable = (members, status) =>
         joined(member.role, member.zone),
         cpuMeter(member),
         report && memoryMeter(report.load),
-        report?.devices.map(({ model, busy_percent: busy }) =>
-          busy === null ? details(model) : meter(`${busy}% ${model}`, busy, 100),
-        ),
+        report?.devices.flatMap((gpu) => [
+          gpu.busy_percent === null ? details(gpu.model) : meter(`${gpu.busy_percent}% ${gpu.model}`, gpu.busy_percent, 100),
+          details(gpuWork(gpu)),
+        ]),
         slotsOf(member),
         member.work && count(member.work.done),
         member.version,

@@ -57,6 +57,16 @@ export interface Memory {
   memory_used_mib: number;
 }
 
+export interface Gpu extends Memory {
+  name: string;
+  model: string;
+  driver: string;
+  state: string | null;
+  busy_percent: number | null;
+  positions_per_second: number;
+  rows_per_second: number;
+}
+
 export interface Member {
   node: string;
   name: string;
@@ -81,7 +91,7 @@ export interface Member {
   jobs: number;
   report: {
     load: Memory & { cores: number; cpu_percent: number };
-    devices: (Memory & { model: string; driver: string; busy_percent: number | null })[];
+    devices: Gpu[];
   } | null;
   work?: {
     done: number;

@@ -4,11 +4,8 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec};
-use riftmesh_statemachine::purpose::JobPurpose;
 
-use super::place;
 use crate::planner::facts;
-use crate::planner::jobs::PlannedJob;
 use crate::planner::plan::selfplay_job;
 use crate::planner::virtual_cluster::{Costs, VirtualCluster};
 
@@ -61,7 +58,7 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
         budget(&cluster),
         trained(&cluster)
     );
-    assert!((1.9..2.2).contains(&draws), "{draws}");
+    assert!((2.0..2.6).contains(&draws), "{draws}");
     assert!(trained(&cluster) > Some(0.9));
     assert!(longest < Millis::from_secs(30));
 
@@ -220,26 +217,4 @@ fn a_shared_trainer_counts_a_single_player_of_each_configuration() {
         .worker(1, 0.3, 0, &[JobKind::Train]);
     cluster.run(600);
     assert!(budget(&cluster) > 32);
-}
-
-#[test]
-fn the_first_training_of_a_shape_is_free_to_resume_on_another_node() {
-    let mut cluster = (0..8).fold(VirtualCluster::new("hex8_2p"), |cluster, _| {
-        cluster.cpu(1, 1.0)
-    });
-    cluster.run(90);
-    let round = cluster.input();
-    let sizing = round.loops[0].sizing(&round.fleet);
-    let trainings = cluster.of_kind(JobKind::Train);
-    let (first, last) = (trainings[0], trainings[trainings.len() - 1]);
-    for (run, shape, ties) in [(first, "tiny", 0), (last, "tiny", 1), (last, "small", 0)] {
-        let Ok(Payload::Train(mut order)) = Payload::from_json(&run.grant.spec.payload) else {
-            panic!("not a training");
-        };
-        order.shape = shape.parse().unwrap();
-        let payload = Payload::Train(order);
-        let job = PlannedJob::new(sizing.settings, JobPurpose::Training, &payload, 0, 0);
-        let placed = place(job, &round.loops[0].copy, &sizing, &mut round.fleet.clone());
-        assert_eq!(placed.labels.len(), ties);
-    }
 }

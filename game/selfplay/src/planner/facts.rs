@@ -31,6 +31,8 @@ pub struct OwnJob {
     pub gpu_memory_mib: u32,
     pub labels: Vec<String>,
     pub submitted: Millis,
+    /// The time at which it entered its phase.
+    pub changed: Millis,
     pub has_checkpoint: bool,
     /// The network from which a training goes on.
     pub parent: Option<BlobHash>,
@@ -148,6 +150,7 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
             gpu_memory_mib: job.terms.gpu_memory_mib,
             labels: job.terms.labels.clone(),
             submitted: job.submitted,
+            changed: job.changed,
             has_checkpoint: state.checkpoint(job.id).is_some(),
         })
     });
@@ -173,7 +176,6 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         match_games: sizing.match_games(),
         verdict_rows: sizing.verdict_rows(),
         draws_in_time: sizing.draws_in_time(),
-        lowered_reuse_percent: sizing.lowered_reuse_percent(),
         live: Vec::from_iter(copy.own_jobs.iter().map(|job| job.purpose.clone())),
         rows: copy.ledger.rows,
         segments: copy.segments.clone(),

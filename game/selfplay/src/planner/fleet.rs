@@ -12,8 +12,8 @@ use super::facts::OwnJob;
 use super::settings::DevicePolicy;
 use crate::gpu_room::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
-/// A node is chosen for its speed only if another trainer is slower by this factor. Smaller differences may be noise,
-/// and a tied training cannot resume elsewhere.
+/// A node is chosen for its speed only if another trainer is slower by this factor. Smaller differences may be
+/// noise.
 const CLEARLY_FASTER: f64 = 1.3;
 
 /// A worker with a session.
@@ -247,8 +247,13 @@ impl Fleet {
 
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
     /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
-    /// The `kept` one stays unless another is clearly better.
-    pub fn reserve_trainer(&mut self, device: DeviceNeed, kept: Option<NodeId>) -> Option<String> {
+    /// The `kept` one stays unless another is clearly better. Once it `is_settled`, speed no longer counts.
+    pub fn reserve_trainer(
+        &mut self,
+        device: DeviceNeed,
+        kept: Option<NodeId>,
+        is_settled: bool,
+    ) -> Option<String> {
         let reliable = || self.reliable(JobKind::Train, device);
         let trainers = || reliable().filter(|worker| !worker.is_taken());
         let free = || trainers().filter(|it| it.trainings < it.capacity(JobKind::Train, device));
@@ -261,7 +266,9 @@ impl Fleet {
             return None;
         }
         let staying = free().find(|worker| {
-            Some(worker.session.node) == kept && plays(worker) == plays(best) && is_as_fast(worker)
+            Some(worker.session.node) == kept
+                && plays(worker) == plays(best)
+                && (is_settled || is_as_fast(worker))
         });
         let node = staying.unwrap_or(best).session.node;
         let mut workers = self.workers.iter_mut();

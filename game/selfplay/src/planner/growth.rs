@@ -5,15 +5,21 @@
 use std::fmt::Display;
 
 use riftmesh_api::answers::ValueSource;
-use riftmesh_base::{NetShape, Recipe};
+use riftmesh_base::{Millis, NetShape, Recipe};
 use riftmesh_learning::train::growth_steps;
 use riftmesh_statemachine::State;
 
 use super::list::ListEntry;
+use super::usage::LoopUsage;
+use crate::promotion::lineage::{NetworkOrigin, with_origins};
 
 /// Budget, batch and the rows between trainings double for the first time at this number of games.
 const FIRST_DOUBLING_GAMES: u64 = 40_000;
 const DOUBLINGS_MAX: u32 = 3;
+/// The games that the second shape needs. Each further one needs four times as many.
+const SECOND_SHAPE_GAMES: u64 = 160_000;
+/// Play has outrun training if its budget has been raised to this percentage within that time.
+const OUTRUN: (u64, Millis) = (125, Millis::from_secs(300));
 
 /// Adjusts `entry` to the cluster's run, and notes the reasons in it.
 pub fn grow(entry: &mut ListEntry, state: &State) {
@@ -23,6 +29,38 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
     grow_with_games(entry, ledger.games, ledger.rows);
     if let Some(shape) = champion.and_then(|model| model.record.shape.parse().ok()) {
         follow_shape(entry, shape);
+        if shape == entry.settings.shape {
+            grow_shape(entry, state, ledger.games);
+        }
+    }
+}
+
+/// Takes the shape after the champion's once there are enough games for it, and more are played than the trainer can
+/// read. The choice holds from its first network on.
+fn grow_shape(entry: &mut ListEntry, state: &State, games: u64) {
+    let reached = NetShape::ALL
+        .into_iter()
+        .take(1 + growth_steps(games, SECOND_SHAPE_GAMES) as usize);
+    let Some(next) = reached
+        .into_iter()
+        .find(|shape| *shape > entry.settings.shape)
+    else {
+        return;
+    };
+    let (settings, (percent, lately)) = (&entry.settings, OUTRUN);
+    let usage = LoopUsage::of(state, &settings.configuration);
+    let least = u64::from(settings.selfplay_simulations) * percent / 100;
+    let has_outrun =
+        settings.raises_budget && usage.steady_budget(state.now().since(lately)) >= least;
+    // A network from before a change of settings may have had its shape from a person, and so may an import.
+    let has_begun = with_origins(state.models(&settings.configuration)).any(|(model, origin)| {
+        model.record.shape == next.name()
+            && origin == NetworkOrigin::Continued
+            && model.registered > usage.since
+    });
+    let is_due = has_outrun || has_begun;
+    if is_due && choose(entry, "shape", next, "play has outrun training") {
+        entry.settings.shape = next;
     }
 }
 
@@ -41,7 +79,10 @@ pub fn grow_with_games(entry: &mut ListEntry, games: u64, rows: u64) {
         entry.settings.recipe.material_percent = Recipe::material_percent_after(in_window);
     }
     let doublings = growth_steps(games, FIRST_DOUBLING_GAMES).min(DOUBLINGS_MAX);
-    let Some(last) = doublings.checked_sub(1) else {
+    let Some(last) = doublings
+        .checked_sub(1)
+        .filter(|_| entry.settings.starts_small)
+    else {
         return;
     };
     let factor = 2 << last;

@@ -119,6 +119,21 @@ fn the_shape_follows_a_larger_champion_unless_it_is_set() {
 }
 
 #[test]
+fn the_shape_grows_only_while_play_outruns_training() {
+    let shape_with = |slots, budget: Option<&str>| {
+        let mut cluster = after(160_000);
+        cluster.lose(NodeId(1));
+        let mut cluster = cluster.cpu(slots, 1.0);
+        cluster.run(150);
+        budget.inspect(|budget| cluster.set("budget", budget));
+        cluster.run(90);
+        cluster.input().loops[0].settings().shape
+    };
+    assert_eq!(shape_with(2, Some("32")), NetShape::Tiny);
+    assert_eq!(shape_with(80, None), NetShape::Small);
+}
+
+#[test]
 fn jobs_carry_a_share_of_material_that_falls_unless_it_is_set() {
     let carried =
         |cluster: &VirtualCluster| match cluster.input().loops[0].settings().selfplay(1, 2) {

@@ -199,7 +199,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "optimizer",
         takes: "soap or adamw",
-        help: "The optimiser. A GPU has only adamw.",
+        help: "The optimiser.",
         read: |of| of.recipe.optimizer.to_string(),
         write: |to, text| store(&mut to.recipe.optimizer, variant(text)),
     },

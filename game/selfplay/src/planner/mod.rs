@@ -24,3 +24,5 @@ pub mod tuning;
 mod usage;
 #[cfg(test)]
 pub(crate) mod virtual_cluster;
+#[cfg(test)]
+mod virtual_gpu;

@@ -41,8 +41,6 @@ pub struct LoopFacts {
     pub verdict_rows: u64,
     /// The rows that a training can draw in the time of one job, once its speed is known.
     pub draws_in_time: Option<u64>,
-    /// Replaces [`LoopSettings::reuse_percent`] while the trainer cannot keep up.
-    pub lowered_reuse_percent: Option<u64>,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -161,13 +159,9 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     // An older parent has not seen the rows that later networks were trained on, and new channels have seen none.
     let unseen = rows_since(facts, own);
     let parent = own.or_else(|| smaller_champion(facts, settings.shape));
-    let reuse_percent = facts
-        .lowered_reuse_percent
-        .filter(|_| own.is_some())
-        .unwrap_or(settings.reuse_percent);
-    // Nobody waits for the first network of a shape, because the champion's shape plays on.
-    let in_time = own.and(steps_in_time(facts, settings));
-    let steps = (unseen * reuse_percent / 100 / u64::from(settings.batch))
+    // A network from random weights needs all its steps.
+    let in_time = parent.and(steps_in_time(facts, settings));
+    let steps = (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
         .min(in_time.unwrap_or(u64::MAX))
         .clamp(1, steps_max(facts, settings, parent.is_some()));
     let order = TrainParameters {

@@ -250,7 +250,7 @@ fn new_shape_starts_its_own_lineage() {
 fn a_larger_shape_grows_from_the_champion() {
     let first = |shape, is_lost| {
         let mut facts = facts(1_000_000);
-        facts.draws_in_time = Some(0);
+        facts.draws_in_time = Some(64_000);
         facts.champion = Some(hash(1));
         facts.models = vec![ModelFact {
             shape: "small".to_owned(),
@@ -264,7 +264,8 @@ fn a_larger_shape_grows_from_the_champion() {
     };
     let larger = first(NetShape::Parity, false);
     assert_eq!(larger.parent, Some(hash(1)));
-    assert_eq!(larger.steps / 100, 39, "it reads the window once");
+    let draws = larger.steps * u64::from(larger.batch);
+    assert_eq!(draws, 64_000, "new rows would pile up during a longer one");
     assert_eq!(first(NetShape::Parity, true).parent, None);
     assert_eq!(first(NetShape::Tiny, false).parent, None);
 }

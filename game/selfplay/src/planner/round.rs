@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
 use riftmesh_api::answers::LearningState;
-use riftmesh_api::payload::Payload;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::accounts::ConfigurationWeights;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
-use riftmesh_statemachine::roster::abilities::RECIPES_LABEL;
+use riftmesh_statemachine::roster::abilities::{RECIPES_LABEL, is_node_label};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -24,9 +23,15 @@ use super::sizing::Sizing;
 use super::start::StartOptions;
 use super::steps::{Judged, next_steps};
 use super::usage::{LoopUsage, node_speeds};
+use crate::gpu_room::PRIORITY_OWN_GPU;
+use crate::promotion::lineage::{NetworkOrigin, with_origins};
 
 /// Queued self-play is replaced at this age if a training or match is due, before ageing lifts it over such jobs.
 const SELFPLAY_AGE_MAX: Millis = Millis::from_secs(150);
+/// A training waits this long for its node. The state does not know every reason for which a node takes no job.
+const TIE_WAIT_MAX: Millis = Millis::from_secs(30);
+/// By this many networks, the GPUs have played enough to tell the fastest.
+const NETWORKS_TO_SETTLE: usize = 4;
 
 pub struct LoopInput {
     pub effort: Effort,
@@ -112,8 +117,8 @@ impl RoundInput {
             job.labels.extend(label.clone());
             job.labels.sort();
         }
-        let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
-        bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));
+        let cancelled = self.unwanted.iter().copied().map(Body::cancel);
+        bodies.extend(cancelled.chain(self.outdated(&jobs)).take(SUBMIT_JOBS_MAX));
         bodies.extend(submissions(&jobs, self.fleet.gpu_share_mib()));
         bodies
     }
@@ -129,8 +134,8 @@ impl RoundInput {
         (self.weights != weights).then_some(Body::SetWeights { weights })
     }
 
-    /// Returns the queued jobs that should be planned anew.
-    fn outdated(&self, new: &[PlannedJob]) -> Vec<JobId> {
+    /// Returns the commands for queued jobs that should be planned anew, or run elsewhere.
+    fn outdated(&self, new: &[PlannedJob]) -> Vec<Body> {
         let outdated = self.learning().flat_map(|input| {
             let has_urgent = new.iter().any(|job| {
                 job.spec.kind != JobKind::Selfplay && job.spec.configuration == input.effort.name
@@ -143,10 +148,26 @@ impl RoundInput {
             };
             let (fleet, settings) = (&self.fleet, input.settings());
             let is_misplaced = |job: &OwnJob| fleet.is_misplaced(job, settings.device(job.kind));
-            let jobs = input.copy.own_jobs.iter();
-            jobs.filter(move |job| is_queued(job.phase) && (is_old(job) || is_misplaced(job)))
+            let jobs = input
+                .copy
+                .own_jobs
+                .iter()
+                .filter(|job| is_queued(job.phase));
+            jobs.filter_map(move |job| {
+                // A training keeps its checkpoint if it only needs another machine.
+                let can_move = input.copy.has_level_10
+                    && job.labels.iter().any(|label| is_node_label(label))
+                    && job.device == fleet.device(job.kind, settings.device(job.kind));
+                let is_overdue = input.copy.now.since(job.changed) > TIE_WAIT_MAX;
+                match (can_move, is_old(job) || is_misplaced(job)) {
+                    (true, is_stuck) => {
+                        (is_stuck || is_overdue).then_some(Body::Untie { job: job.job })
+                    }
+                    (false, is_stuck) => is_stuck.then(|| Body::cancel(job.job)),
+                }
+            })
         });
-        outdated.map(|job| job.job).collect()
+        outdated.collect()
     }
 }
 
@@ -188,7 +209,8 @@ fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
     jobs.map(|job| job.id).collect()
 }
 
-/// Chooses the device for a training or a match, and the node for a training.
+/// Chooses the device for a training or a match, and the node for a training. That stays where the newest network was
+/// trained, because any other node would first download the window, and start a new optimiser.
 fn place(
     mut job: PlannedJob,
     copy: &LoopSnapshot,
@@ -198,13 +220,17 @@ fn place(
     let device = sizing.device(job.spec.kind);
     job.spec.needs.device = device;
     if job.spec.kind == JobKind::Train {
-        // The first training of a shape has no optimiser to keep. It is long, and if tied could not resume elsewhere.
-        let payload = Payload::from_json(&job.spec.payload);
-        let mut records = copy.records();
-        let follows_another = matches!(payload, Ok(Payload::Train(order))
-            if records.any(|it| Some(it.hash) == order.parent && it.shape == order.shape.name()));
-        let kept = sizing.kept_trainer().filter(|_| follows_another);
-        job.labels.extend(fleet.reserve_trainer(device, kept));
+        if sizing.has_own_trainer() {
+            job.spec.priority = PRIORITY_OWN_GPU;
+        }
+        let trained = with_origins(&copy.models).filter(|(_, it)| *it != NetworkOrigin::Foreign);
+        let kept = trained.last().map(|(model, _)| model.record.holder);
+        // Below level 10, a tied training could not move.
+        let kept = kept.filter(|_| copy.has_level_10);
+        // With a GPU of its own it plays no games, by which it could be compared with the others.
+        let is_settled = sizing.has_own_trainer() && copy.models.len() >= NETWORKS_TO_SETTLE;
+        job.labels
+            .extend(fleet.reserve_trainer(device, kept, is_settled));
     }
     job
 }
@@ -216,6 +242,10 @@ mod tests;
 #[cfg(test)]
 #[path = "budget_tests.rs"]
 mod budget_tests;
+
+#[cfg(test)]
+#[path = "gpu_tests.rs"]
+mod gpu_tests;
 
 #[cfg(test)]
 #[path = "share_tests.rs"]

@@ -78,7 +78,7 @@ fn a_queued_guest_of_da96ae3_is_planned_anew() {
     guest.spec.needs.slots = 0;
     guest.labels.push(node_label(NodeId(2)));
     cluster.apply(submissions(&[guest], 0).remove(0));
-    let advertised = vec![NodeId(9)];
+    let advertised = vec![NodeId(999)];
     cluster.apply(Body::UpgradeTo {
         level: 9,
         advertised,
@@ -386,7 +386,7 @@ fn the_beginner_does_not_play_while_a_given_network_is_judged() {
     let name = || "hex8_2p".parse().unwrap();
     let model = ModelRecord {
         steps: 10_000,
-        holder: NodeId(9),
+        holder: NodeId(999),
         ..network(hash, None)
     };
     cluster.apply(Body::RegisterModel {

@@ -25,8 +25,10 @@ pub struct LoopSettings {
     pub sends_recipe: bool,
     /// True if the share of material falls as the run matures.
     pub outgrows_material: bool,
-    /// True if budget and batch rise as the run matures, and the shape follows the champion's.
+    /// True if the loop may raise the values that nobody has set.
     pub grows: bool,
+    /// True if budget and batch begin small, and so double as the run matures.
+    pub starts_small: bool,
     pub effort: EffortRules,
     pub selfplay_device: DevicePolicy,
     pub train_device: DevicePolicy,
@@ -48,8 +50,10 @@ pub struct LoopSettings {
     pub job_time: Option<Millis>,
     /// Games of a self-play job on a CPU, until its speed is known.
     pub first_games: u32,
-    /// Games of a self-play job on a GPU until its speed is known, and the fewest unless a job time is set.
+    /// Games of a self-play job on a GPU until its speed is known, and the fewest at the usual budget.
     pub first_games_gpu: u32,
+    /// The fewest games of such a job at a raised budget. The jobs of one GPU then just fill its batches.
+    pub fewest_games_gpu: u32,
     /// Simulations per decision in self-play.
     pub selfplay_simulations: u32,
     /// True if self-play searches deeper while the trainer cannot keep up with it.
@@ -119,7 +123,11 @@ impl LoopSettings {
         let board = known.map(Configuration::board);
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             settings.outgrows_material = settings.beginner == InitialPlayer::Heuristic;
-            for games in [&mut settings.first_games, &mut settings.first_games_gpu] {
+            for games in [
+                &mut settings.first_games,
+                &mut settings.first_games_gpu,
+                &mut settings.fewest_games_gpu,
+            ] {
                 *games = games.div_ceil(LARGE_BOARD_GAME_COST);
             }
         }
@@ -189,7 +197,8 @@ impl LoopSettings {
             recipe: Recipe::default(),
             sends_recipe: true,
             outgrows_material: false,
-            grows: matches!(preset, Preset::Tiny | Preset::Scratch),
+            grows: preset != Preset::Smoke,
+            starts_small: preset != Preset::Gpu,
             effort: EffortRules::default(),
             selfplay_device: DevicePolicy::Auto,
             train_device: DevicePolicy::Auto,
@@ -206,6 +215,7 @@ impl LoopSettings {
             job_time: None,
             first_games: 32,
             first_games_gpu: 1_024,
+            fewest_games_gpu: 512,
             selfplay_simulations: 32,
             raises_budget: true,
             match_simulations: 16,

@@ -1,6 +1,6 @@
 //! Sizes jobs and searches, and spaces verdicts by measured speed.
 
-use riftmesh_base::{Millis, NodeId};
+use riftmesh_base::Millis;
 use riftmesh_learning::train::DRAWS_PER_NEWEST_ROW;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::query::LedgerTotals;
@@ -10,6 +10,7 @@ use super::keys::GAMES_MAX;
 use super::plan::EVIDENCE_GAMES_MAX;
 use super::settings::LoopSettings;
 use super::usage::LoopUsage;
+use crate::gpu_room::GPUS_FOR_OWN_TRAINER;
 
 /// The time from the start of a job to its end. After it, all running self-play was planned with the current settings.
 pub const JOB_TIME: Millis = Millis::from_secs(60);
@@ -20,6 +21,9 @@ const TRAINING_ROWS_PER_SLOT: f64 = 0.1;
 const SEGMENT_BYTES_MAX: f64 = 64e6;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
+/// The budget leaves a busy trainer this many draws for each new row. With a few more than it needs to read them all,
+/// it neither misses rows nor waits for them when the rate of self-play swings.
+const BUSY_DRAWS: f64 = 1.1 * DRAWS_PER_NEWEST_ROW;
 /// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
 /// one job then ends each second.
 const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
@@ -38,20 +42,24 @@ pub struct Sizing<'a> {
 
 impl Sizing<'_> {
     /// Returns the rows that self-play would make at its usual budget for each row that training can take in.
-    /// Returns `None` if a GPU takes part: its jobs cannot shrink as the budget grows, and its short trainings say
-    /// little about its speed.
     fn trainer_load(&self) -> Option<f64> {
-        let (settings, cpu) = (self.settings, DeviceNeed::Any);
-        if self.device(JobKind::Train) != cpu || self.slots(DeviceNeed::Cuda) > 0 {
-            return None;
-        }
-        // One slot trains, or part of one if the configurations take turns on few trainers.
-        let capacity = self.fleet.available(JobKind::Train, cpu).max(1);
+        let (settings, device) = (self.settings, self.device(JobKind::Train));
+        // One slot or GPU trains, or part of one if the configurations take turns on few trainers.
+        let capacity = self.fleet.available(JobKind::Train, device).max(1);
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
-        let players = (self.share * f64::from(self.playing_slots(cpu)) - trainers).max(0.0);
-        let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
-        let draws_per_row = settings.reuse_percent as f64 / 100.0;
-        Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
+        let cpus = self.share * f64::from(self.playing_slots(DeviceNeed::Any));
+        let cpus = match device {
+            DeviceNeed::Any => (cpus - trainers).max(0.0),
+            DeviceNeed::Cuda => cpus,
+        };
+        let players = [
+            (DeviceNeed::Any, cpus),
+            (DeviceNeed::Cuda, self.usage.gpu_players()),
+        ];
+        let rates = players.map(|(device, players)| Some(players / self.usual_game_cost(device)?));
+        let games_per_ms = rates.into_iter().flatten().reduce(|a, b| a + b)?;
+        let draws_per_game = self.rows_per_game() * settings.reuse_percent as f64 / 100.0;
+        Some(games_per_ms * draws_per_game * self.row_cost(device)? / trainers)
     }
 
     /// Returns the load of a trainer that cannot keep up.
@@ -64,34 +72,19 @@ impl Sizing<'_> {
         self.overload().is_some() && self.settings.games_per_job.is_none()
     }
 
-    /// Returns the node on which a training that follows another should stay. Any other node would first download the
-    /// window, and start a new optimiser.
-    pub fn kept_trainer(&self) -> Option<NodeId> {
-        self.usage.last_trainer().filter(|_| self.has_short_jobs())
-    }
-
-    /// Returns the draws per hundred new rows of a trainer that cannot make the usual ones. They fall before the budget
-    /// rises, because more games teach more than deeper ones, but only as far as every row is still read.
-    pub fn lowered_reuse_percent(&self) -> Option<u64> {
-        let load = self.overload()?;
-        let usual = self.settings.reuse_percent;
-        Some(usual.min((usual as f64 / load).max(100.0 * DRAWS_PER_NEWEST_ROW) as u64))
-    }
-
-    /// Returns the simulations of the next self-play job. Time that would make rows that nobody reads goes into
-    /// deeper searches, and no more, or the trainer would wait for rows.
+    /// Returns the simulations of the next self-play job. A trainer that is behind first draws each row less often,
+    /// because more games teach more than deeper ones. Only the time for rows that it could not read at all goes into
+    /// deeper searches.
     pub fn budget(&self) -> u32 {
         let (settings, usual) = (self.settings, self.settings.selfplay_simulations);
         // With a fixed number of games, jobs would take ever more time and memory.
         let is_free = settings.raises_budget && settings.games_per_job.is_none();
-        match (self.trainer_load(), self.lowered_reuse_percent()) {
-            (Some(load), Some(reuse)) if is_free => {
-                let factor = load * reuse as f64 / settings.reuse_percent as f64;
-                let raised = (f64::from(usual) * factor).round() as u32;
-                raised.min(BUDGET_MAX).max(usual)
-            }
-            _ => usual,
-        }
+        let Some(load) = self.overload().filter(|_| is_free) else {
+            return usual;
+        };
+        let factor = load * (100.0 * BUSY_DRAWS / settings.reuse_percent as f64).min(1.0);
+        let raised = (f64::from(usual) * factor).round() as u32;
+        raised.min(BUDGET_MAX).max(usual)
     }
 
     fn budget_factor(&self) -> f64 {
@@ -100,8 +93,16 @@ impl Sizing<'_> {
 
     /// Returns the milliseconds of a self-play game at the budget of the settings.
     fn usual_game_cost(&self, device: DeviceNeed) -> Option<f64> {
-        let cost = self.usage.unit_cost(JobKind::Selfplay, device)?;
+        let cost = self
+            .usage
+            .unit_cost(JobKind::Selfplay, device, self.usage.playing_shape)?;
         Some(cost * f64::from(self.settings.selfplay_simulations))
+    }
+
+    /// Returns the milliseconds of training on one row.
+    fn row_cost(&self, device: DeviceNeed) -> Option<f64> {
+        let shape = Some(self.settings.shape);
+        self.usage.unit_cost(JobKind::Train, device, shape)
     }
 
     fn game_cost(&self, device: DeviceNeed) -> Option<f64> {
@@ -146,7 +147,10 @@ impl Sizing<'_> {
             DeviceNeed::Any => {
                 (f64::from(settings.first_games) / self.budget_factor()).ceil() as u32
             }
-            DeviceNeed::Cuda => settings.first_games_gpu,
+            DeviceNeed::Cuda => {
+                let shrunk = f64::from(settings.first_games_gpu) / self.budget_factor();
+                (shrunk as u32).max(settings.fewest_games_gpu)
+            }
         };
         let measured = self.game_cost(device).map(|cost| {
             let by_time = self.job_time(device).0 as f64 / cost;
@@ -201,7 +205,13 @@ impl Sizing<'_> {
             true => self.job_time(device),
             false => self.settings.job_time.unwrap_or(JOB_TIME),
         };
-        Some((time.0 as f64 / self.usage.unit_cost(JobKind::Train, device)?) as u64)
+        Some((time.0 as f64 / self.row_cost(device)?) as u64)
+    }
+
+    /// True if the configuration has so many GPUs that its trainer gets one to itself.
+    pub fn has_own_trainer(&self) -> bool {
+        let gpus = self.share * f64::from(self.slots(DeviceNeed::Cuda));
+        self.device(JobKind::Train) == DeviceNeed::Cuda && gpus >= GPUS_FOR_OWN_TRAINER
     }
 
     /// Returns the new rows between two verdicts. They rise with the root of all rows, because strength grows ever
@@ -234,7 +244,7 @@ impl Sizing<'_> {
 
     fn match_game_cost(&self, device: DeviceNeed) -> Option<f64> {
         let estimate = || Some(self.match_effort() * self.usual_game_cost(device)?);
-        let measured = self.usage.unit_cost(JobKind::Evaluate, device);
+        let measured = self.usage.unit_cost(JobKind::Evaluate, device, None);
         measured.or_else(estimate)
     }
 

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{ConfigurationName, Millis, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NetShape, NodeId};
 use riftmesh_learning::train::{DRAWS_PER_NEWEST_ROW, TrainSettings, reads_newest_rows};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, Output, StoredJob};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Output, StoredJob};
 use serde::Deserialize;
 
 use super::keys::{START, setting_key};
@@ -48,6 +48,11 @@ struct Sample {
     millis: f64,
     /// Rows trained on, games of a match, or games of self-play times their budget.
     units: f64,
+    /// The budget of self-play.
+    simulations: u64,
+    ended: Millis,
+    /// The shape that was trained or that played, if a network did.
+    shape: Option<NetShape>,
 }
 
 /// The recent work of one configuration. Jobs that people submit do not count.
@@ -60,8 +65,12 @@ pub struct LoopUsage {
     /// The rows and the games of recent self-play.
     rows: u64,
     games: u64,
-    /// The stored size of a row.
-    row_bytes: f64,
+    /// The self-play jobs that GPUs run now.
+    gpu_jobs: u32,
+    /// The time of the last change of a setting that makes earlier speeds useless.
+    pub since: Millis,
+    /// The champion's shape, which self-play has.
+    pub playing_shape: Option<NetShape>,
 }
 
 impl LoopUsage {
@@ -71,20 +80,34 @@ impl LoopUsage {
         let change = changes.find(|it| it.key == START || keys.as_flattened().contains(&it.key));
         // Earlier jobs had other parameters.
         let since = change.map_or(Millis(0), |change| change.at);
-        let ledger = state.ledger(name);
+        let players = state.scheduled_jobs().filter(|(job, _)| {
+            job.spec.kind() == Some(JobKind::Selfplay)
+                && job.spec.configuration() == Some(name)
+                && job.spec.needs.device == DeviceNeed::Cuda
+                && job.state.phase() == JobPhase::Leased
+        });
         let mut usage = Self {
-            row_bytes: ledger.bytes as f64 / ledger.rows.max(1) as f64,
+            gpu_jobs: players.count() as u32,
+            since,
+            playing_shape: shape_of(state, name, state.champion(name)),
             ..Self::default()
         };
         for kind in JobKind::ALL {
             for device in [DeviceNeed::Any, DeviceNeed::Cuda] {
+                // Many GPUs end their jobs in waves, so their rate needs two jobs of each.
+                let most = match (kind, device) {
+                    (JobKind::Selfplay, DeviceNeed::Cuda) => {
+                        JOBS_MAX.max(2 * usage.gpu_jobs as usize)
+                    }
+                    _ => JOBS_MAX,
+                };
                 let done = state.done_jobs(name, kind, device);
                 let own = done
-                    .take(JOBS_MAX + FOREIGN_JOBS_MAX)
+                    .take(most + FOREIGN_JOBS_MAX)
                     .take_while(|job| job.submitted >= since)
                     .filter(|job| job.is_planned());
                 let samples = usage.samples.entry((kind, device)).or_default();
-                for job in own.take(JOBS_MAX) {
+                for job in own.take(most) {
                     let Ok(work) = serde_json::from_str(&job.spec.payload) else {
                         continue;
                     };
@@ -93,7 +116,10 @@ impl LoopUsage {
                         usage.games += u64::from(segment.games);
                     }
                     usage.draws.extend(draws(state, job, &work));
-                    samples.extend(sample(state, job, &work));
+                    // Jobs from before the shape grew were faster.
+                    let shape = samples.first().map(|newest| newest.shape);
+                    let is_alike = |sample: &Sample| shape.is_none_or(|it| it == sample.shape);
+                    samples.extend(sample(state, job, &work).filter(is_alike));
                 }
             }
         }
@@ -101,9 +127,54 @@ impl LoopUsage {
     }
 
     /// Returns the milliseconds per training row or match game, if they are known. For self-play they are per game and
-    /// simulation of the budget.
-    pub fn unit_cost(&self, kind: JobKind, device: DeviceNeed) -> Option<f64> {
-        self.recent(kind, device).map(unit_cost)
+    /// simulation of the budget. Until a new `shape` has been measured, they follow from those of the last.
+    pub fn unit_cost(
+        &self,
+        kind: JobKind,
+        device: DeviceNeed,
+        shape: Option<NetShape>,
+    ) -> Option<f64> {
+        let recent = self.recent(kind, device)?;
+        let cost = match (kind, device) {
+            // A GPU's training with a new batch compiles kernels for minutes, and a short one is mostly its start.
+            (JobKind::Train, DeviceNeed::Cuda) => {
+                let mut costs = Vec::from_iter(recent.chunks(1).map(unit_cost));
+                costs.sort_by(f64::total_cmp);
+                costs[costs.len() / 4]
+            }
+            // The speed of a GPU's job swings with its neighbours, so all jobs count.
+            (JobKind::Selfplay, DeviceNeed::Cuda) => unit_cost(&self.samples[&(kind, device)]),
+            _ => unit_cost(recent),
+        };
+        let shapes = shape.zip(recent[0].shape);
+        Some(cost * shapes.map_or(1.0, |(shape, measured)| relative_work(shape, measured)))
+    }
+
+    /// Returns the number of self-play jobs that GPUs run at the measured speed, which includes that they share a GPU.
+    /// Slow rentals often leave before a job ends, so no more count than the finished jobs account for.
+    pub fn gpu_players(&self) -> f64 {
+        let samples = self.samples.get(&(JobKind::Selfplay, DeviceNeed::Cuda));
+        let running = self.gpu_jobs as usize;
+        let samples = samples.filter(|samples| samples.len() >= running);
+        let Some([later @ .., oldest]) = samples.map(Vec::as_slice) else {
+            return running as f64;
+        };
+        let worked: f64 = later.iter().map(|sample| sample.millis).sum();
+        let time = later.first().unwrap_or(oldest).ended.since(oldest.ended);
+        (worked / time.0.max(1) as f64).min(running as f64)
+    }
+
+    /// Returns the budget that all recent self-play on one kind of device has had at least, if it has gone on `after`.
+    pub fn steady_budget(&self, after: Millis) -> u64 {
+        let least = |device| {
+            let recent = self.recent(JobKind::Selfplay, device)?;
+            let is_steady = recent.len() == SAMPLES && recent[0].ended >= after;
+            let budgets = recent.iter().map(|sample| sample.simulations);
+            budgets.min().filter(|_| is_steady)
+        };
+        least(DeviceNeed::Any)
+            .max(least(DeviceNeed::Cuda))
+            .unwrap_or(0)
     }
 
     /// Returns the mean length of recent jobs in milliseconds.
@@ -114,11 +185,6 @@ impl LoopUsage {
 
     pub fn rows_per_game(&self) -> Option<f64> {
         (self.rows > 0).then(|| self.rows as f64 / self.games.max(1) as f64)
-    }
-
-    /// Returns the node of the last training on a CPU.
-    pub fn last_trainer(&self) -> Option<NodeId> {
-        Some(self.recent(JobKind::Train, DeviceNeed::Any)?.first()?.node)
     }
 
     /// Estimates the share of recent rows that are trained on. Most trainings read the newest rows. The rest is
@@ -133,7 +199,7 @@ impl LoopUsage {
         let eligible = 1.0 - settings.validation_share;
         let draws = drawn as f64 / (eligible * played as f64);
         let each = drawn as f64 / later.len() as f64;
-        let newest = match reads_newest_rows(&settings, each, self.row_bytes) {
+        let newest = match reads_newest_rows(&settings, each) {
             true => draws / DRAWS_PER_NEWEST_ROW,
             false => 0.0,
         };
@@ -164,7 +230,24 @@ fn sample(state: &State, job: &StoredJob, work: &PlannedWork) -> Option<Sample> 
         node: attempt.node,
         millis: attempt.ended.since(attempt.began).0.max(1) as f64,
         units: comparable_units(state, job, work).filter(|units| *units > 0)? as f64,
+        simulations: work.simulations,
+        ended: attempt.ended,
+        shape: match job.outputs.first()? {
+            Output::Model(model) => model.shape.parse().ok(),
+            Output::Segment(segment) => shape_of(state, job.spec.configuration()?, segment.model),
+            Output::Match(_) => None,
+        },
     })
+}
+
+fn shape_of(state: &State, name: &ConfigurationName, model: Option<BlobHash>) -> Option<NetShape> {
+    state.model(name, model?)?.record.shape.parse().ok()
+}
+
+/// Returns the work of a network of `shape` for each that one of `unit` takes.
+pub fn relative_work(shape: NetShape, unit: NetShape) -> f64 {
+    let work = |shape: NetShape| (shape.blocks() * shape.channels().pow(2)) as f64;
+    work(shape) / work(unit)
 }
 
 /// Returns the work of a finished job, unless its players cost much less or more than those of the next jobs.
@@ -177,7 +260,17 @@ fn comparable_units(state: &State, job: &StoredJob, work: &PlannedWork) -> Optio
         }
         Output::Match(played) => (played.opponent.simulations() > 0)
             .then(|| u64::from(played.wins) + u64::from(played.losses)),
-        Output::Model(_) => draws(state, job, work).map(|(_, drawn)| drawn),
+        Output::Model(model) => {
+            let parent = (model.parent).and_then(|it| state.model(job.spec.configuration()?, it));
+            // A GPU's first training of a shape mostly compiles kernels and downloads the window.
+            let is_warm = job.spec.needs.device == DeviceNeed::Any
+                || parent.is_some_and(|it| {
+                    it.record.holder == model.holder && it.record.shape == model.shape
+                });
+            draws(state, job, work)
+                .map(|(_, drawn)| drawn)
+                .filter(|_| is_warm)
+        }
     }
 }
 
@@ -214,6 +307,9 @@ mod tests {
             node: NodeId(node),
             millis,
             units: 1.0,
+            simulations: 1,
+            ended: Millis(0),
+            shape: None,
         };
         let mut samples = vec![sample(0, 60.0); jobs];
         samples.extend((1..=12).map(|node| sample(node, 100.0)));

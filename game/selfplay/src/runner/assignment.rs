@@ -43,6 +43,19 @@ pub struct Assignment {
     /// The interval between training checkpoints. `None` disables periodic checkpoints.
     #[serde(default)]
     pub save_every: Option<Millis>,
+    #[serde(default)]
+    pub gpu_use: GpuUse,
+}
+
+/// The way in which a job treats the others of a warm runner.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GpuUse {
+    #[default]
+    Shares,
+    /// It saves its work and stops when a job begins that takes the GPU.
+    GivesWay,
+    Takes,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

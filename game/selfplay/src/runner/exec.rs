@@ -1,7 +1,7 @@
 //! The runner process. It runs one assignment and exits, or stays warm on a GPU and runs each assignment that it is
 //! given on a thread of its own. It never outlives its node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +17,10 @@ use riftmesh_node::worker::wire::{self, Addressed, ChildLine, SAVE_LINE, Saved};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::assignment::{Assignment, FinishedJob, JobOutput};
-use super::run::{self, JobError, RemainingWork, ResumePoint};
+use super::assignment::{Assignment, FinishedJob, GpuUse, JobOutput};
+use super::run::{self, FailureCause, JobError, RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
-use super::warm::{GpuWatch, WarmSettings, self_test};
+use super::warm::{GpuWatch, TRAINED_ROWS, WarmSettings, self_test};
 
 /// The OOM score adjustment, from -1,000 to 1,000. It is above the node's default of 0, because a job is cheaper to
 /// lose than a voter.
@@ -34,8 +34,8 @@ const EVENTS_MAX: usize = 16;
 enum Event {
     Run(Box<Addressed<Assignment>>),
     Save(Option<u64>),
-    /// The last line of a job.
-    Ended(Option<u64>, ChildLine),
+    /// The last line of a job, or its error.
+    Ended(Option<u64>, Result<ChildLine, JobError>),
     Tested(ChildLine),
     Malformed(anyhow::Error),
     NodeGone,
@@ -98,11 +98,18 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
         None => *tested.get_or_init(|| ()),
     }
     let mut stops = BTreeMap::<_, Arc<AtomicBool>>::new();
+    let mut giving_way = BTreeSet::new();
     loop {
         match events.recv_timeout(WATCH_INTERVAL).ok() {
             Some(Event::Run(order)) => {
                 let (grant, tested) = (order.grant, Arc::clone(&tested));
                 let stop = Arc::clone(stops.entry(grant).or_default());
+                match order.line.gpu_use {
+                    GpuUse::Shares => {}
+                    GpuUse::GivesWay => giving_way.extend([grant]),
+                    GpuUse::Takes => (giving_way.iter().filter_map(|other| stops.get(other)))
+                        .for_each(|stop| stop.store(true, Ordering::Relaxed)),
+                }
                 let started = spawn("job", &sender, move || {
                     tested.wait();
                     Event::Ended(grant, work(&order.line, ToNode { grant, ..node }, &stop))
@@ -114,12 +121,23 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
                     stop.store(true, Ordering::Relaxed);
                 }
             }
-            // A GPU that has failed cannot be trusted, so all jobs go back with this one.
-            Some(Event::Ended(_, line)) if !node.is_warm || is_device_failure(&line) => {
-                return Ok(Some(line));
+            Some(Event::Ended(grant, Err(error))) if node.is_warm && error.is_of_gpu() => {
+                // A fault of the batcher ends all jobs, and it is chance which of them notices first.
+                let is_shared = watch.as_ref().is_some_and(|it| it.failure().is_some());
+                let newest = stops.into_keys().next_back().flatten();
+                return Ok(Some(give_up(
+                    error,
+                    if is_shared { newest } else { grant },
+                    node,
+                )));
             }
-            Some(Event::Ended(grant, line)) => {
+            Some(Event::Ended(grant, ended)) => {
+                let line = ended.unwrap_or_else(|error| error.line());
+                if !node.is_warm {
+                    return Ok(Some(line));
+                }
                 stops.remove(&grant);
+                giving_way.remove(&grant);
                 ToNode { grant, ..node }.send(&line);
             }
             Some(Event::Tested(line)) if line.is_last() => return Ok(Some(line)),
@@ -133,15 +151,22 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
         }
         if let Some(watch) = &mut watch {
             watch.news().iter().for_each(|line| node.send(line));
-            if let Some(line) = watch.failure() {
-                return Ok(Some(line));
+            if let Some(error) = watch.failure() {
+                let newest = stops.into_keys().next_back().flatten();
+                return Ok(Some(give_up(error, newest, node)));
             }
         }
     }
 }
 
-fn is_device_failure(line: &ChildLine) -> bool {
-    matches!(line, ChildLine::Failed { machine, .. } if *machine == Some(MachineFault::NoDevice))
+/// Returns the line with which all jobs of a failed GPU go back. A lack of memory costs only the `suspect` an attempt,
+/// because a job that never fits would otherwise come back for ever.
+fn give_up(mut error: JobError, suspect: Option<u64>, node: ToNode) -> ChildLine {
+    if let grant @ Some(_) = suspect {
+        ToNode { grant, ..node }.send(&error.line());
+    }
+    error.cause = FailureCause::Machine(MachineFault::NoDevice);
+    error.line()
 }
 
 /// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
@@ -202,10 +227,13 @@ fn spawn(
     thread.spawn(move || drop(sender.send(work()))).map(drop)
 }
 
-fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {
-    run::run(assignment, &mut node, stop)
-        .and_then(|outcome| Ok(last_line(outcome, &assignment.out, node.is_warm)?))
-        .unwrap_or_else(|error| error.line())
+fn work(
+    assignment: &Assignment,
+    mut node: ToNode,
+    stop: &AtomicBool,
+) -> Result<ChildLine, JobError> {
+    let outcome = run::run(assignment, &mut node, stop)?;
+    Ok(last_line(outcome, &assignment.out, node.is_warm)?)
 }
 
 /// Writes the lines of one job, or of the runner itself, to the node.
@@ -245,5 +273,9 @@ impl run::JobListener for ToNode {
 
     fn working(&mut self) {
         self.send(&ChildLine::Working);
+    }
+
+    fn trains_on(&mut self, rows: u32) {
+        TRAINED_ROWS.fetch_add(rows.into(), Ordering::Relaxed);
     }
 }

@@ -1,9 +1,11 @@
 //! A worker's steps before and after a job: it downloads networks and games, and stores the result.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_api::data::{DataQuery, GameFile};
+use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
@@ -16,8 +18,9 @@ use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
-use super::assignment::{Assignment, FinishedJob, JobOutput};
+use super::assignment::{Assignment, FinishedJob, GpuUse, JobOutput};
 use crate::data::fetch::ask;
+use crate::gpu_room::PRIORITY_OWN_GPU;
 use riftmesh_node::peers::client::deadlines;
 use riftmesh_node::peers::protocol::{Request, Response};
 use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, LocalJob, PreparedJob};
@@ -25,6 +28,8 @@ use riftmesh_node::worker::{GpuSharing, JobProgram};
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
+/// The pause between a trainer's looks for new games.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// The folder in the data directory that keeps optimiser states from one training to the next. Each configuration has
 /// its own in it, or the trainings of the others would push its state out.
 const OPTIMIZERS: &str = "optimizer-states";
@@ -51,6 +56,15 @@ impl JobHandler for LearningJobs {
         checkpoint: Option<PathBuf>,
     ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
         Box::pin(prepare(job, checkpoint))
+    }
+
+    fn meanwhile<'a>(&'a self, job: LocalJob<'a>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Err(error) = download_new_games(job).await {
+                // The next training downloads them itself, and reports what is wrong.
+                tracing::debug!(job = %job.grant.job, %error, "cannot download games ahead");
+            }
+        })
     }
 
     fn finish<'a>(
@@ -126,6 +140,12 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         manifest.into_iter().chain([*model])
     });
     let replaceable = networks.collect();
+    let gpu_use = match payload {
+        _ if !job.is_planned => GpuUse::Shares,
+        Payload::Selfplay { .. } => GpuUse::GivesWay,
+        Payload::Train(_) if spec.priority == PRIORITY_OWN_GPU => GpuUse::Takes,
+        Payload::Train(_) | Payload::Evaluate { .. } => GpuUse::Shares,
+    };
     let assignment = Assignment {
         job: id,
         configuration: configuration.clone(),
@@ -141,12 +161,36 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         device: job.device.to_owned(),
         cores: job.cores,
         save_every: Some(SAVE_EVERY),
+        gpu_use,
     };
     Ok(PreparedJob {
         assignment: serde_json::to_value(assignment)?,
         pins: obtained.pins,
         replaceable,
     })
+}
+
+/// Downloads the games that arrive during a training of the loop. The next one stays on this machine, and would
+/// otherwise wait for them.
+async fn download_new_games(job: LocalJob<'_>) -> anyhow::Result<()> {
+    let payload = Payload::from_json(&job.grant.spec.payload)?;
+    let (Payload::Train(order), true) = (payload, job.is_planned) else {
+        return Ok(());
+    };
+    let (name, mut known) = (configuration_of(job)?, BTreeSet::new());
+    // Each look covers far more rows than arrive between two, and none from before this training's window.
+    let rows = order.steps.saturating_mul(order.batch.into()) / 2;
+    let newest = SegmentList {
+        last: u64::MAX,
+        rows,
+    };
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let listed: Vec<GameFile> = ask(job.client, DataQuery::Files(name.clone(), newest)).await?;
+        let hashes = listed.iter().map(|file| file.hash);
+        let new = Vec::from_iter(hashes.filter(|hash| known.insert(*hash)));
+        job.blobs.gather(job.client, Some(name), &[], &new).await?;
+    }
 }
 
 /// Downloads the model that played a partial segment. A resumed job must keep it, because a segment holds one

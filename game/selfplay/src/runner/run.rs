@@ -65,6 +65,12 @@ impl JobError {
             },
         }
     }
+
+    /// True if the GPU has failed, and so cannot be trusted with any job.
+    pub(super) fn is_of_gpu(&self) -> bool {
+        use MachineFault::{NoDevice, NoGpuMemory};
+        matches!(self.cause, FailureCause::Machine(NoDevice | NoGpuMemory))
+    }
 }
 
 impl From<anyhow::Error> for JobError {
@@ -87,7 +93,13 @@ pub(super) fn no_device(error: anyhow::Error) -> JobError {
 
 /// Describes the failure of a GPU in the words of its driver.
 pub(super) fn gpu_failure(gpu: Gpu, fault: &DeviceFault) -> JobError {
-    no_device(anyhow::anyhow!("{gpu} failed: {}", fault.reason))
+    match fault.is_lack_of_memory() {
+        true => JobError {
+            error: anyhow::anyhow!("a job did not fit the memory of {gpu}: {}", fault.reason),
+            cause: FailureCause::Machine(MachineFault::NoGpuMemory),
+        },
+        false => no_device(anyhow::anyhow!("{gpu} failed: {}", fault.reason)),
+    }
 }
 
 /// Replaces an error with the failure of the GPU, if that is its cause.
@@ -125,6 +137,8 @@ pub trait JobListener {
     fn saved(&mut self, saved: Saved);
     /// Called as a heartbeat when there is no progress to report.
     fn working(&mut self) {}
+    /// Called before each step of a training.
+    fn trains_on(&mut self, _rows: u32) {}
 }
 
 /// For jobs that are not asked to save; see [`Assignment::save_every`].
@@ -360,13 +374,13 @@ mod tests {
             number: 902,
             ..Gpu::first(GpuKind::Simulated)
         });
-        let reason = "out of memory".to_owned();
+        let reason = "an illegal memory access".to_owned();
         let training = anyhow::Error::from(TrainError::Device(DeviceFault { reason }));
         let blamed = blame_gpu(permanent(training.context("training")), backend);
         assert_eq!(blamed.cause, FailureCause::Machine(MachineFault::NoDevice));
         assert_eq!(
             blamed.error.to_string(),
-            "simulated:902 failed: out of memory"
+            "simulated:902 failed: an illegal memory access"
         );
         let other = blame_gpu(panicked("index out of bounds"), backend);
         assert_eq!(other.cause, FailureCause::Unknown);

@@ -34,16 +34,22 @@ pub(super) struct Saver<'a, 'b> {
     every: Option<Duration>,
     last: Instant,
     written: usize,
+    batch: u32,
 }
 
 impl<'a, 'b> Saver<'a, 'b> {
-    pub(super) fn new(progress: &'a mut Progress<'b>, assignment: &'a Assignment) -> Self {
+    pub(super) fn new(
+        progress: &'a mut Progress<'b>,
+        assignment: &'a Assignment,
+        batch: u32,
+    ) -> Self {
         Self {
             progress,
             folder: &assignment.out,
             every: assignment.save_every.map(|every| every.duration()),
             last: Instant::now(),
             written: 0,
+            batch,
         }
     }
 }
@@ -60,6 +66,7 @@ impl TrainObserver for Saver<'_, '_> {
         if self.progress.stop.load(Ordering::Relaxed) {
             return TrainControl::Stop;
         }
+        self.progress.listener.trains_on(self.batch);
         match self.every {
             Some(every) if self.last.elapsed() >= every => TrainControl::Save,
             _ => {

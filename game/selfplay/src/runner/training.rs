@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use riftmesh_base::BlobHash;
 use riftmesh_base::build::name_and_version;
-use riftmesh_base::{BlobHash, OptimizerKind, Recipe};
 use riftmesh_learning::net::checkpoint::{Checkpoint, write_atomically};
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_learning::step::optimizer::OptimizerState;
@@ -89,7 +89,7 @@ impl JobContext<'_> {
         };
         let pause = self.paused_training(&job);
         let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);
-        let mut follower = Saver::new(progress, self.assignment);
+        let mut follower = Saver::new(progress, self.assignment, order.batch);
         let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
             Err(error @ TrainError::ResumeMismatch(_)) => {
                 print_warning(&format!("{error}; training starts from scratch"));
@@ -99,17 +99,8 @@ impl JobContext<'_> {
             outcome => outcome,
         };
         let mut outcome = outcome.context("training")?;
-        // Only the CPU has SOAP, and the manifest says what ran.
-        let optimizer = if outcome.optimizer.bases.is_empty() {
-            OptimizerKind::Adamw
-        } else {
-            OptimizerKind::Soap
-        };
         let manifest = &mut outcome.checkpoint.manifest;
-        manifest.recipe = order.recipe.map(|recipe| Recipe {
-            optimizer,
-            ..recipe
-        });
+        manifest.recipe = order.recipe;
         if missing > 0 {
             let name = "missing_segments".to_owned();
             manifest.metrics.insert(name, missing as f64);
@@ -195,7 +186,7 @@ pub(super) mod tests {
     use std::sync::atomic::AtomicBool;
 
     use riftmesh_api::payload::{InitialPlayer, Payload};
-    use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
+    use riftmesh_base::{EngineMix, JobId, NetShape, OptimizerKind, Recipe, Seed};
     use riftmesh_learning::games::segment::Segment;
     use riftmesh_rules::Configuration;
 
@@ -221,6 +212,7 @@ pub(super) mod tests {
             device: "cpu".to_owned(),
             cores: 0,
             save_every: None,
+            gpu_use: Default::default(),
         }
     }
 

@@ -1,16 +1,21 @@
 //! A warm runner tests its GPU, and watches the GPU's load and the kernel cache.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use riftmesh_learning::device::choice::{Backend, DeviceChoice, DeviceError, Gpu, panic_text};
 use riftmesh_learning::device::{fault_of, load_of};
 
-use riftmesh_node::worker::wire::{ChildLine, DeviceTotals};
+use riftmesh_node::monitoring::gpus::mib;
+use riftmesh_node::worker::wire::{ChildLine, DeviceTotals, GpuIdentity};
 
-use super::run::{gpu_failure, no_device};
+use super::run::{JobError, gpu_failure, no_device};
 
 const CACHE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The rows of all trainings of this process, which has one GPU.
+pub(super) static TRAINED_ROWS: AtomicU64 = AtomicU64::new(0);
 
 /// The settings of a runner that stays alive between jobs.
 #[derive(Debug, Clone)]
@@ -24,14 +29,18 @@ pub struct WarmSettings {
 pub(super) fn self_test(gpu: Gpu) -> ChildLine {
     let test = || -> Result<_, DeviceError> {
         let backend = Backend::resolve(DeviceChoice::Gpu(gpu))?.self_test()?;
-        Ok(backend.pci_address())
+        Ok(backend.facts().unwrap_or_default())
     };
     let tested = std::panic::catch_unwind(test).unwrap_or_else(|panic| {
         let (device, reason) = (gpu, panic_text(panic.as_ref()));
         Err(DeviceError::Broken { device, reason })
     });
     match tested {
-        Ok(pci_address) => ChildLine::Ready { pci_address },
+        Ok(facts) => ChildLine::Ready(GpuIdentity {
+            model: facts.model,
+            pci_address: facts.pci_address,
+            memory_mib: facts.memory_bytes.map_or(0, mib),
+        }),
         Err(error) => no_device(anyhow::anyhow!("{error}")).line(),
     }
 }
@@ -54,10 +63,10 @@ impl<'a> GpuWatch<'a> {
         }
     }
 
-    /// Returns the runner's last line if the GPU has failed.
-    pub(super) fn failure(&self) -> Option<ChildLine> {
+    /// Returns the error if the GPU has failed in a batch.
+    pub(super) fn failure(&self) -> Option<JobError> {
         let gpu = self.settings.gpu;
-        fault_of(gpu).map(|fault| gpu_failure(gpu, &fault).line())
+        fault_of(gpu).map(|fault| gpu_failure(gpu, &fault))
     }
 
     /// Returns a line for each thing that has changed since the last call.
@@ -69,6 +78,7 @@ impl<'a> GpuWatch<'a> {
             batches: load.batches,
             positions: load.positions,
             padded_positions: load.padded_positions,
+            trained_rows: TRAINED_ROWS.load(Ordering::Relaxed),
         };
         if std::mem::replace(&mut self.totals, totals) != totals {
             lines.push(ChildLine::Load { totals });

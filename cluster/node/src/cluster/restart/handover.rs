@@ -27,7 +27,8 @@ use crate::runtime::executable::{self, BUILDS};
 /// The exit code of `node run --trial` once it has reached a quorum. Success would prove nothing: `true` has it too.
 pub const PROVEN_EXIT_CODE: u8 = 6;
 const STATE_VARIABLE: &str = "RIFTMESH_HANDOVER";
-const INSTALLED_VARIABLE: &str = "RIFTMESH_INSTALLED";
+/// Names the installed binary for a build that was sent to the node, and so runs from its data directory.
+pub const INSTALLED_VARIABLE: &str = "RIFTMESH_INSTALLED";
 const CHECK_MAX: Duration = Duration::from_secs(60);
 const ERROR_CHARS_MAX: usize = 1_000;
 

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use self::handover::{Candidate, SentBuilds};
-pub use self::handover::{Handover, PROVEN_EXIT_CODE};
+pub use self::handover::{Handover, INSTALLED_VARIABLE, PROVEN_EXIT_CODE};
 use crate::files::{BlobAccess, BlobPin};
 use crate::runtime::config::NodeConfig;
 use crate::trust::CertificateKeeper;

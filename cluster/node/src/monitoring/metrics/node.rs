@@ -165,6 +165,11 @@ fn write_totals(out: &mut Exposition, gpus: &[(String, DeviceTotals)]) {
         "Positions that a GPU computed, including the padding of its batches.",
         |totals| totals.padded_positions as f64,
     );
+    counter(
+        "riftmesh_device_trained_rows_total",
+        "Rows that a GPU trained on, with repeats.",
+        |totals| totals.trained_rows as f64,
+    );
 }
 
 fn write_load(out: &mut Exposition, load: &LoadReport) {
@@ -179,6 +184,8 @@ fn write_load(out: &mut Exposition, load: &LoadReport) {
 }
 
 fn write_gpus(out: &mut Exposition, gpus: &[DeviceReport]) {
+    // Only NVIDIA's driver reports these figures.
+    let gpus = Vec::from_iter(gpus.iter().filter(|gpu| !gpu.driver.is_empty()));
     let mut gauge = |name, help, read: fn(&DeviceReport) -> Option<f64>| {
         let mut family = out.gauge(name, help);
         for (gpu, value) in gpus.iter().filter_map(|gpu| Some((gpu, read(gpu)?))) {
@@ -218,10 +225,11 @@ mod tests {
         let gpu = |index, busy_percent| DeviceReport {
             index,
             model: "L4".to_owned(),
-            driver: String::new(),
+            driver: "580".to_owned(),
             memory_mib: 2,
             memory_used_mib: 1,
             busy_percent,
+            ..DeviceReport::default()
         };
         let mut out = Exposition::default();
         write_gpus(&mut out, &[gpu(0, Some(50)), gpu(1, None)]);

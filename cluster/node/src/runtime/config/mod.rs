@@ -20,6 +20,17 @@ use self::hosts::HostList;
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
+/// What a node does after the self-tests of its GPUs.
+#[derive(Debug, Clone, Default)]
+pub struct GpuRules {
+    /// The node does not start if fewer GPUs pass.
+    pub required: usize,
+    /// The devices to try if none passes, such as the same cards through another driver.
+    pub instead: Vec<String>,
+    /// True if the node gets the slots that its working GPUs need.
+    pub raises_slots: bool,
+}
+
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     pub dir: PathBuf,
@@ -55,6 +66,7 @@ pub struct NodeConfig {
     pub join_file: Option<PathBuf>,
     /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
     pub gpus: Vec<String>,
+    pub gpu_rules: GpuRules,
     /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.
     pub gpu_memory_mib: u32,
     pub labels: BTreeSet<String>,

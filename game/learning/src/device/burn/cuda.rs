@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use burn::tensor::{Device, DeviceType};
+use burn::tensor::Device;
 use cubecl::cuda::install::cuda_path;
 use cubecl::device::CudaDevice;
 use cudarc::nvrtc::{CompileError, CompileOptions, compile_ptx_with_opts};
@@ -14,6 +14,7 @@ use crate::device::DeviceFault;
 pub(crate) static CUDA: BurnGpus = BurnGpus {
     devices,
     hardware_devices: devices,
+    cards: devices,
     open: |number| Ok(CudaDevice::new(number).into()),
     check_compiler,
 };
@@ -37,16 +38,38 @@ extern "C" __global__ void probe(const __nv_bfloat16 *values, float *product) {
 }
 "#;
 
-const ADVICE: &str = "install the CUDA 13 toolkit, or NVIDIA's packages nvidia-cuda-nvrtc, -runtime, -crt and -cccl, and \
-                      set CUDA_PATH and LD_LIBRARY_PATH (docs/operating/gpus.md)";
+const ADVICE: &str = "install the wheel with its extra `[cuda]`, or name a CUDA toolkit that knows this card in CUDA_PATH \
+                      (docs/operating/gpus.md)";
 
+/// The compute capability of Turing, times ten. NVIDIA's compiler 13 refuses older cards.
+const CAPABILITY_MIN: u32 = 75;
+/// The first compute capability with the bfloat16 of [`PROBE`].
+const PROBE_CAPABILITY_MIN: u32 = 80;
+
+/// burn's own list of devices would load every Vulkan driver too.
 fn devices() -> usize {
-    Device::enumerate(DeviceType::Cuda).into_vec().len()
+    cubecl::Device::enumerate(cubecl::Device::from(CudaDevice::new(0)).to_id()).len()
+}
+
+/// Returns the card's compute capability, times ten, unless the card is too old.
+fn capability(device: &Device) -> Result<u32, DeviceFault> {
+    let identity = device.identity().unwrap_or_default();
+    let (model, target) = (identity.name, identity.fingerprint);
+    match target.strip_prefix("ptx_sm").map(str::parse::<u32>) {
+        Some(Ok(found)) if found >= CAPABILITY_MIN => Ok(found),
+        Some(Ok(found)) => Err(fault(format!(
+            "the card is too old: {model} has compute capability {}.{}, and 7.5 is needed (a T4, an RTX 20 or later)",
+            found / 10,
+            found % 10
+        ))),
+        _ => Err(fault(format!("{model} has the unknown target `{target}`"))),
+    }
 }
 
 /// Compiles [`PROBE`], once for each state of the toolkit. cubecl cannot tell us: its tuning drops the kernels that do
 /// not compile, and a missing compiler only panics on a thread of its own.
-fn check_compiler() -> Result<(), DeviceFault> {
+fn check_compiler(device: &Device) -> Result<(), DeviceFault> {
+    let target = format!("sm_{}", capability(device)?.max(PROBE_CAPABILITY_MIN));
     let advised = |reason: &str| DeviceFault {
         reason: format!("{reason}; {ADVICE}"),
     };
@@ -56,14 +79,15 @@ fn check_compiler() -> Result<(), DeviceFault> {
     guarded(load).map_err(|_| advised("NVIDIA's compiler, libnvrtc, cannot be loaded"))?;
     let headers = toolkit.join("include");
     let changed = fs::metadata(&headers).and_then(|folder| folder.modified());
-    let state = format!("{} {changed:?} {}\n", headers.display(), loaded_compiler());
+    let compiler = loaded_compiler();
+    let state = format!("{} {changed:?} {compiler} {target}\n", headers.display());
     let checked = kernel_folder().join("checked-toolkit");
     if fs::read_to_string(&checked).is_ok_and(|known| known == state) {
         return Ok(());
     }
     let folders = [headers.join("cccl"), headers];
     let options = CompileOptions {
-        arch: Some("sm_80"),
+        options: vec![format!("--gpu-architecture={target}")],
         include_paths: folders.map(|path| path.display().to_string()).to_vec(),
         ..CompileOptions::default()
     };
@@ -72,8 +96,9 @@ fn check_compiler() -> Result<(), DeviceFault> {
             CompileError::CompileError { log, .. } => fault(log.to_string_lossy()),
             other => fault(other),
         };
+        let file = compiler.splitn(3, ' ').last().unwrap_or_default();
         advised(&format!(
-            "a tensor-core kernel does not compile: {}",
+            "{file} does not compile a tensor-core kernel for {target}: {}",
             message.reason
         ))
     })?;

@@ -37,12 +37,19 @@ pub struct Targets {
     scores: Tensor<2>,
     /// Shaped as `scores`: one divided by the number of scores, zero for empty seats.
     score_share: Tensor<2>,
-    rows: usize,
+    /// The rows of the whole step, over which the losses are a mean.
+    all_rows: usize,
 }
 
 impl Targets {
     /// Uploads the targets of `rows`, padded to `size`. With `autodiff`, they can meet outputs that are differentiated.
-    pub fn upload(rows: &[TrainingRow], size: usize, frame: &NetFrame, autodiff: bool) -> Self {
+    pub fn upload(
+        rows: &[TrainingRow],
+        size: usize,
+        all_rows: usize,
+        frame: &NetFrame,
+        autodiff: bool,
+    ) -> Self {
         const SCORES: usize = SEATS * SCORES_PER_SEAT;
         let most = rows.iter().map(|row| row.policy.len()).max().unwrap_or(0);
         let width = most.next_power_of_two().max(ACTIONS_MIN);
@@ -71,13 +78,13 @@ impl Targets {
                 let scores = row.players * SCORES_PER_SEAT;
                 std::iter::repeat_n(1.0 / scores as f32, scores)
             })),
-            rows: rows.len(),
+            all_rows,
         }
     }
 
     /// Returns the weighted sum that training minimises, and the [`LOSS_NUMBERS`] for [`head_losses`].
     pub fn losses(self, output: TrainOutput, weights: &LossWeights) -> (Tensor<1>, Tensor<1>) {
-        let mean = |terms: Tensor<2>| total(terms).div_scalar(self.rows as f32);
+        let mean = |terms: Tensor<2>| total(terms).div_scalar(self.all_rows as f32);
         let cross_entropy = |logits, target: Tensor<2>| mean(log_softmax(logits, 1) * target).neg();
         let legal = |logits: Tensor<2>| logits.gather(1, self.places.clone()) + self.legal.clone();
         let surprise = self.policy.clone().clamp_min(f32::MIN_POSITIVE).log().neg();

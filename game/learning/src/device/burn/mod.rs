@@ -10,11 +10,13 @@ mod inference;
 mod input;
 mod losses;
 mod network;
+mod optimizer;
 mod parameters;
 pub mod products;
 mod rays;
 #[cfg(feature = "gpu")]
 mod runtime;
+mod stacks;
 mod trainer;
 mod transfer;
 #[cfg(feature = "wgpu")]

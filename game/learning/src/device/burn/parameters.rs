@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use burn::tensor::Tensor;
+use burn::tensor::{Device, Tensor};
 
+use super::transfer::{floats, read};
+use crate::device::DeviceFault;
 use crate::device::staging::padded;
 use crate::encode::frame::{Frame, TAPS};
 use crate::net::weights::{Layout, TensorSpec, Weights};
@@ -36,7 +38,7 @@ pub struct DeviceLayout {
     pub used: Vec<f32>,
     /// For each place, 1 if weight decay applies.
     pub decays: Vec<f32>,
-    checkpoint: Layout,
+    pub checkpoint: Layout,
 }
 
 struct Part {
@@ -123,8 +125,27 @@ impl DeviceLayout {
         self.sources.iter().map(value).collect()
     }
 
+    pub fn upload(&self, values: &[f32], device: &Device) -> Tensor<1> {
+        floats(self.to_device(values), [self.sources.len()], device)
+    }
+
+    pub fn download(&self, flat: Tensor<1>) -> Result<Weights, DeviceFault> {
+        read(flat).map(|places| self.to_checkpoint(&places))
+    }
+
+    /// Returns the place of each of the checkpoint's values.
+    pub fn places(&self) -> Vec<usize> {
+        let mut places = vec![0; self.checkpoint.len()];
+        for (place, source) in self.sources.iter().enumerate() {
+            if let Some(index) = source {
+                places[*index as usize] = place;
+            }
+        }
+        places
+    }
+
     /// The inverse of [`Self::to_device`].
-    pub fn to_checkpoint(&self, places: &[f32]) -> Weights {
+    fn to_checkpoint(&self, places: &[f32]) -> Weights {
         let mut values = vec![0.0; self.checkpoint.len()];
         for (source, value) in self.sources.iter().zip(places) {
             if let Some(index) = source {

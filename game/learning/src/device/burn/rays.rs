@@ -5,12 +5,12 @@ use burn::tensor::{Device, Int, Tensor};
 use super::transfer::{floats, integers};
 use crate::encode::codec::PLACE_PLANES;
 use crate::encode::frame::Frame;
-use crate::net::rays::{LANDING, PASSING, RAY_SCORES, RayTable};
+use crate::net::rays::{LANDING, PASSING, RayTable};
 
 #[derive(Clone)]
 pub struct DeviceRays {
-    targets: Tensor<1, Int>,
-    /// `[1, squares, directions * distances]`.
+    /// These three are `[1, squares, directions * distances]`.
+    targets: Tensor<3, Int>,
     on_board: Tensor<3>,
     penalties: Tensor<3>,
     distances: usize,
@@ -20,9 +20,14 @@ impl DeviceRays {
     pub fn new(frame: &Frame, device: &Device) -> Self {
         let table = RayTable::new(frame);
         let shape = [1, frame.area(), table.directions * table.distances];
-        let targets = table.targets().map(|square| square as i32).collect();
+        let paths = table.targets().zip(table.on_board()).enumerate();
+        // A path that leaves the board leads to its own square, or all their gradients would queue for one place.
+        let targets = paths.map(|(path, (target, on_board))| match on_board > 0.0 {
+            true => target as i32,
+            false => (path / shape[2]) as i32,
+        });
         Self {
-            targets: integers(targets, [shape[1] * shape[2]], device),
+            targets: integers(targets.collect(), shape, device),
             on_board: floats(table.on_board(), shape, device),
             penalties: floats(table.penalties(), shape, device),
             distances: table.distances,
@@ -42,12 +47,17 @@ impl DeviceRays {
     pub fn add(&self, logits: Tensor<2>, scores: Tensor<2>) -> Tensor<2> {
         let ([_, squares, rays], [rows, planes]) = (self.on_board.dims(), logits.dims());
         let batch = rows / squares;
-        let scores = scores.narrow(1, 0, RAY_SCORES);
-        let scores = scores.reshape([batch, squares, RAY_SCORES]);
-        let reached = scores.select(1, self.targets.clone());
+        let whole = [batch, squares, rays];
         let [landing, passing] = [LANDING, PASSING].map(|score| {
-            let shape = [batch, squares * rays / self.distances, self.distances];
-            reached.clone().narrow(2, score, 1).reshape(shape)
+            let scores = scores
+                .clone()
+                .narrow(1, score, 1)
+                .reshape([batch, squares, 1]);
+            // With a copy of the scores for each ray, the gradient is scattered for all rays at once and then summed.
+            let reached = scores
+                .expand(whole)
+                .gather(1, self.targets.clone().expand(whole));
+            reached.reshape([batch, squares * rays / self.distances, self.distances])
         });
         let paths = passing.clone().cumsum(2) - passing + landing;
         let moves = paths.reshape([batch, squares, rays]) * self.on_board.clone();

@@ -11,8 +11,9 @@ use cubecl::environment;
 use super::transfer::guarded;
 use super::{BurnNet, BurnTrainer, products};
 use crate::device::choice::Gpu;
+use crate::device::memory::rows_per_pass;
 use crate::device::trainer::{Trainer, TrainerState};
-use crate::device::{DeviceFault, GpuNet, GpuRuntime, KERNEL_FOLDER, Products};
+use crate::device::{DeviceFault, GpuFacts, GpuNet, GpuRuntime, KERNEL_FOLDER, Products};
 use crate::encode::frame::Frame;
 use crate::net::weights::Weights;
 
@@ -20,20 +21,21 @@ pub(crate) struct BurnGpus {
     /// Counts the devices without opening them.
     pub(super) devices: fn() -> usize,
     pub(super) hardware_devices: fn() -> usize,
+    pub(super) cards: fn() -> usize,
     /// Opens the device with a number below that count.
     pub(super) open: fn(usize) -> Result<cubecl::Device, DeviceFault>,
-    /// Checks that this machine can compile all kernels.
-    pub(super) check_compiler: fn() -> Result<(), DeviceFault>,
+    /// Checks that this machine can compile all kernels for the device.
+    pub(super) check_compiler: fn(&Device) -> Result<(), DeviceFault>,
 }
 
 impl BurnGpus {
     fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
+        self.open_below_burn(gpu).map(Device::new)
+    }
+
+    fn open_below_burn(&self, gpu: Gpu) -> Result<cubecl::Device, DeviceFault> {
         configure(usize::from(gpu.number) < self.hardware_devices());
-        guarded(|| {
-            let device = (self.open)(gpu.number.into())?;
-            select_kernel_cache(&device);
-            Ok(Device::new(device))
-        })
+        guarded(|| (self.open)(gpu.number.into()).inspect(select_kernel_cache))
     }
 }
 
@@ -81,14 +83,25 @@ impl GpuRuntime for BurnGpus {
         (self.hardware_devices)()
     }
 
-    fn pci_address(&self, gpu: Gpu) -> Option<String> {
-        let identity = guarded(|| Ok(self.open(gpu)?.identity())).ok()??;
-        Some(identity.physical?.pci_address?.to_string())
+    fn cards(&self) -> usize {
+        (self.cards)()
+    }
+
+    fn facts(&self, gpu: Gpu) -> Result<GpuFacts, DeviceFault> {
+        let client = self.open_below_burn(gpu)?.client();
+        let (identity, memory) = (&client.properties().identity, &client.properties().memory);
+        let address = identity.physical.as_ref().and_then(|it| it.pci_address);
+        Ok(GpuFacts {
+            model: identity.name.clone(),
+            pci_address: address.map(|address| address.to_string()),
+            memory_bytes: memory.max_memory(),
+            tensor_bytes_max: memory.max_page_size,
+        })
     }
 
     fn self_test(&self, gpu: Gpu) -> Result<(), DeviceFault> {
         let device = self.open(gpu)?;
-        guarded(self.check_compiler)?;
+        guarded(|| (self.check_compiler)(&device))?;
         products::self_test(&device, gpu.precision)
     }
 
@@ -113,7 +126,8 @@ impl GpuRuntime for BurnGpus {
         frame: &Frame,
         batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
-        let trainer = BurnTrainer::new(state, frame, batch, &self.open(gpu)?, gpu.precision)?;
+        let size = rows_per_pass(&self.facts(gpu)?, state.average.layout.dims, frame, batch);
+        let trainer = BurnTrainer::new(&state, frame, size, &self.open(gpu)?, gpu.precision)?;
         Ok(Box::new(trainer))
     }
 }

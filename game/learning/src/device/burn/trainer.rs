@@ -1,34 +1,31 @@
-//! Trains on a burn device. Weights, moments and averages stay there, each as one flat tensor, so the optimiser's step
-//! is a few fused kernels whatever the number of layers.
+//! Trains on a burn device. Weights, moments and averages stay there, each as one flat tensor, so the launches of the
+//! optimiser's step do not grow with the number of layers.
 
 use burn::tensor::{Device, Tensor};
 
 use super::input::NetInput;
-use super::losses::{Targets, head_losses, total};
+use super::losses::{Targets, head_losses};
 use super::network::{Net, NetFrame};
-use super::parameters::{ALIGNMENT, DeviceLayout};
+use super::optimizer::DeviceOptimizer;
+use super::parameters::DeviceLayout;
 use super::transfer::{confirm, constant, fault, floats, guarded, read};
 use crate::device::DeviceFault;
 use crate::device::choice::Precision;
 use crate::device::trainer::{Trainer, TrainerState};
 use crate::encode::frame::Frame;
 use crate::step::loss::{HeadLosses, LossWeights};
-use crate::step::optimizer::{BETA_1, BETA_2, EPSILON, OptimizerSettings, OptimizerState};
+use crate::step::optimizer::OptimizerSettings;
 use crate::step::rows::TrainingRow;
 
 pub struct BurnTrainer {
     frame: NetFrame,
     layout: DeviceLayout,
-    /// [`DeviceLayout::used`] and [`DeviceLayout::decays`].
+    /// [`DeviceLayout::used`].
     used: Tensor<1>,
-    decays: Tensor<1>,
-    live: Tensor<1>,
-    first_moment: Tensor<1>,
-    second_moment: Tensor<1>,
+    optimizer: DeviceOptimizer,
     average: Tensor<1>,
     best: Tensor<1>,
-    steps: u64,
-    /// The rows of a step. Smaller batches are padded to it, so that they need no kernels of their own.
+    /// The rows of a pass. Fewer are padded to it, so that they need no kernels of their own, and more take several.
     size: usize,
     /// The losses of each step that have not been read.
     losses: Vec<Tensor<1>>,
@@ -52,30 +49,23 @@ impl Drop for MemoryCleanup {
 }
 
 impl BurnTrainer {
-    /// Moves `state` to `device`, for batches of at most `batch` rows.
+    /// Moves `state` to `device`, which takes `size` rows at once.
     pub fn new(
-        mut state: TrainerState,
+        state: &TrainerState,
         frame: &Frame,
-        batch: usize,
+        size: usize,
         device: &Device,
         precision: Precision,
     ) -> Result<Self, DeviceFault> {
-        state.optimizer.drop_bases(&state.average.layout);
         guarded(|| {
             let layout = DeviceLayout::new(&state.average.layout, frame);
-            let upload = |places: Vec<f32>| floats(places, [layout.used.len()], device);
-            let arranged = |values: &[f32]| upload(layout.to_device(values));
             let trainer = Self {
                 frame: NetFrame::new(state.average.layout.dims, frame, device, precision),
-                used: upload(layout.used.clone()),
-                decays: upload(layout.decays.clone()),
-                live: arranged(&state.optimizer.live),
-                first_moment: arranged(&state.optimizer.first_moment),
-                second_moment: arranged(&state.optimizer.second_moment),
-                average: arranged(&state.average.values),
-                best: arranged(&state.best),
-                steps: state.optimizer.steps,
-                size: batch,
+                used: floats(layout.used.clone(), [layout.used.len()], device),
+                optimizer: DeviceOptimizer::upload(&state.optimizer, &layout, device),
+                average: layout.upload(&state.average.values, device),
+                best: layout.upload(&state.best, device),
+                size,
                 losses: Vec::new(),
                 layout,
                 _cleanup: MemoryCleanup(device.clone()),
@@ -85,49 +75,48 @@ impl BurnTrainer {
         })
     }
 
-    fn upload(&self, rows: &[TrainingRow], autodiff: bool) -> (NetInput, Targets) {
-        assert!(rows.len() <= self.size, "the rows fit the trainer's batch");
+    /// Uploads the `rows` of one pass. Their losses count as a part of the mean over `all` rows.
+    fn upload(&self, rows: &[TrainingRow], all: usize, autodiff: bool) -> (NetInput, Targets) {
         let positions = rows.iter().map(|row| (&row.squares[..], &row.globals[..]));
         let unpacker = &self.frame.unpacker;
         let NetInput { planes, globals } = unpacker.expand(unpacker.upload(positions, self.size));
-        let targets = Targets::upload(rows, self.size, &self.frame, autodiff);
+        let targets = Targets::upload(rows, self.size, all, &self.frame, autodiff);
         let (planes, globals) = (constant(planes, autodiff), constant(globals, autodiff));
         (NetInput { planes, globals }, targets)
     }
 
-    /// Returns the gradient of the live weights on `rows`, and keeps the losses.
-    fn gradient(&mut self, rows: &[TrainingRow], loss: &LossWeights) -> Tensor<1> {
-        let (input, targets) = self.upload(rows, true);
-        // Each tensor is a leaf of its own: the gradient of a slice of the whole would be as large as the whole.
-        let leaves = self.layout.split(&(self.live.clone() * self.used.clone()));
-        let leaf = |tensor: Tensor<1>| tensor.autodiff().require_grad();
-        let leaves: Vec<_> = leaves.into_iter().map(leaf).collect();
-        let output = Net::train(&self.layout.name(&leaves), &self.frame, input);
-        let (objective, losses) = targets.losses(output, loss);
-        self.losses.push(losses);
-        let mut gradients = objective.backward();
-        let of_leaf = |leaf: &Tensor<1>| {
-            let gradient = leaf.grad_remove(&mut gradients);
-            gradient.unwrap_or_else(|| leaf.clone().without_autodiff().zeros_like())
-        };
-        Tensor::cat(leaves.iter().map(of_leaf).collect(), 0) * self.used.clone()
+    /// Adds up what `pass` returns for each part of `rows`.
+    fn sum_of_passes<const N: usize>(
+        &self,
+        rows: &[TrainingRow],
+        pass: impl Fn(&[TrainingRow]) -> [Tensor<1>; N],
+    ) -> [Tensor<1>; N] {
+        let (first, rest) = rows.split_at(rows.len().min(self.size));
+        rest.chunks(self.size).fold(pass(first), |sums, rows| {
+            let parts = pass(rows);
+            std::array::from_fn(|index| sums[index].clone() + parts[index].clone())
+        })
     }
 
-    /// The same update as [`OptimizerState::step`] in the standard basis.
-    fn update(&mut self, gradient: Tensor<1>, settings: &OptimizerSettings) {
-        self.steps += 1;
-        let factors = settings.factors(self.steps);
-        let norm = total(gradient.clone().reshape([-1, ALIGNMENT as i32]).square()).sqrt();
-        let gradient = gradient / norm.div_scalar(settings.clip).clamp_min(1.0);
-        let first = self.first_moment.clone() * BETA_1 + gradient.clone() * (1.0 - BETA_1);
-        let second = self.second_moment.clone() * BETA_2 + gradient.square() * (1.0 - BETA_2);
-        let spread = (second.clone() / factors.unbias_2).sqrt() + EPSILON;
-        let delta = first.clone() / factors.unbias_1 / spread;
-        let kept = self.decays.clone() * -factors.decay + 1.0;
-        self.live = self.live.clone() * kept - delta * factors.rate;
-        self.average =
-            self.average.clone() * factors.keep + self.live.clone() * (1.0 - factors.keep);
-        (self.first_moment, self.second_moment) = (first, second);
+    /// Returns the gradient of the live weights on `rows`, and the losses.
+    fn gradient(&self, rows: &[TrainingRow], loss: &LossWeights) -> [Tensor<1>; 2] {
+        let live = self.optimizer.live.clone() * self.used.clone();
+        let tensors = self.layout.split(&live);
+        self.sum_of_passes(rows, |part| {
+            let (input, targets) = self.upload(part, rows.len(), true);
+            // Each tensor is a leaf of its own: the gradient of a slice of the whole would be as large as the whole.
+            let leaf = |tensor: &Tensor<1>| tensor.clone().autodiff().require_grad();
+            let leaves: Vec<_> = tensors.iter().map(leaf).collect();
+            let output = Net::train(&self.layout.name(&leaves), &self.frame, input);
+            let (objective, losses) = targets.losses(output, loss);
+            let mut gradients = objective.backward();
+            let of_leaf = |leaf: &Tensor<1>| {
+                let gradient = leaf.grad_remove(&mut gradients);
+                gradient.unwrap_or_else(|| leaf.clone().without_autodiff().zeros_like())
+            };
+            let gradient = Tensor::cat(leaves.iter().map(of_leaf).collect(), 0);
+            [gradient * self.used.clone(), losses]
+        })
     }
 }
 
@@ -139,10 +128,19 @@ impl Trainer for BurnTrainer {
         settings: &OptimizerSettings,
     ) -> Result<(), DeviceFault> {
         guarded(|| {
-            let gradient = self.gradient(rows, loss);
-            self.update(gradient, settings);
+            let device = &self.frame.unpacker.device;
+            if self.optimizer.has_bases() != (settings.refresh_steps > 0) {
+                let mut state = self.optimizer.download(&self.layout)?;
+                state.fit_bases(settings, &self.layout.checkpoint);
+                self.optimizer = DeviceOptimizer::upload(&state, &self.layout, device);
+            }
+            let [gradient, losses] = self.gradient(rows, loss);
+            self.losses.push(losses);
+            self.optimizer.step(settings, gradient)?;
+            let keep = settings.factors(self.optimizer.steps).keep;
+            self.average = self.average.clone() * keep + self.optimizer.live.clone() * (1.0 - keep);
             // Fusion would hold the update back until the next step's rows have been uploaded.
-            self.frame.unpacker.device.flush().map_err(fault)
+            device.flush().map_err(fault)
         })
     }
 
@@ -160,12 +158,14 @@ impl Trainer for BurnTrainer {
         loss: &LossWeights,
     ) -> Result<HeadLosses, DeviceFault> {
         let numbers = guarded(|| {
-            let (input, targets) = self.upload(rows, false);
-            let tensors = self
-                .layout
-                .split(&(self.average.clone() * self.used.clone()));
-            let output = Net::train(&self.layout.name(&tensors), &self.frame, input);
-            read(targets.losses(output, loss).1)
+            let average = self.average.clone() * self.used.clone();
+            let parameters = self.layout.name(&self.layout.split(&average));
+            let [losses] = self.sum_of_passes(rows, |part| {
+                let (input, targets) = self.upload(part, rows.len(), false);
+                let output = Net::train(&parameters, &self.frame, input);
+                [targets.losses(output, loss).1]
+            });
+            read(losses)
         })?;
         Ok(head_losses(&numbers.as_chunks().0[0]))
     }
@@ -175,23 +175,16 @@ impl Trainer for BurnTrainer {
     }
 
     fn restore_best(&mut self) {
-        (self.average, self.live) = (self.best.clone(), self.best.clone());
+        (self.average, self.optimizer.live) = (self.best.clone(), self.best.clone());
     }
 
     fn state(&mut self) -> Result<TrainerState, DeviceFault> {
-        let weights = |flat: &Tensor<1>| {
-            guarded(|| read(flat.clone())).map(|places| self.layout.to_checkpoint(&places))
-        };
-        Ok(TrainerState {
-            optimizer: OptimizerState {
-                live: weights(&self.live)?.values,
-                first_moment: weights(&self.first_moment)?.values,
-                second_moment: weights(&self.second_moment)?.values,
-                bases: Vec::new(),
-                steps: self.steps,
-            },
-            average: weights(&self.average)?,
-            best: weights(&self.best)?.values,
+        guarded(|| {
+            Ok(TrainerState {
+                optimizer: self.optimizer.download(&self.layout)?,
+                average: self.layout.download(self.average.clone())?,
+                best: self.layout.download(self.best.clone())?.values,
+            })
         })
     }
 }

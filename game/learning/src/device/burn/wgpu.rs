@@ -15,12 +15,13 @@ use crate::device::DeviceFault;
 pub(crate) static WGPU: BurnGpus = BurnGpus {
     devices: || RANKED.len(),
     hardware_devices: || RANKED.partition_point(|(rank, _)| *rank != Rank::Software),
+    cards,
     open: |number| match &RANKED[number] {
         (Rank::Software, _) => SOFTWARE.clone(),
         (_, device) => Ok(device.clone()),
     },
     // The compiler is part of the driver.
-    check_compiler: || Ok(()),
+    check_compiler: |_| Ok(()),
 };
 
 static RANKED: LazyLock<Vec<(Rank, Device)>> = LazyLock::new(ranked);
@@ -32,6 +33,17 @@ enum Rank {
     Integrated,
     Other,
     Software,
+}
+
+fn cards() -> usize {
+    // Every start asks this, and loading Vulkan's drivers is slow and noisy.
+    let folders = ["/dev", "/dev/dri"].into_iter().flat_map(std::fs::read_dir);
+    let mut names = folders.flatten().flatten().map(|file| file.file_name());
+    let is_gpu = |name: &str| name == "nvidiactl" || name == "dxg" || name.starts_with("renderD");
+    match cfg!(target_os = "linux") && !names.any(|name| name.to_str().is_some_and(is_gpu)) {
+        true => 0,
+        false => RANKED.partition_point(|(rank, _)| *rank == Rank::Card),
+    }
 }
 
 fn ranked() -> Vec<(Rank, Device)> {
