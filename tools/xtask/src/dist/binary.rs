@@ -72,7 +72,7 @@ pub fn build(root: &Path, only_native: bool) -> anyhow::Result<Vec<PathBuf>> {
         "the packages would name a revision that they are not; commit these first:\n{changes}"
     );
     let folder = root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
-    let cargo = "build --locked --release --bin riftmesh";
+    let cargo = "build --locked --release --package riftmesh --features cuda,wgpu";
     shell::cargo(root, cargo, &[])?;
     let mut files = vec![folder.join("release/riftmesh")];
     for architecture in foreign {
