@@ -1,5 +1,5 @@
 /* Writes the result of each call of NVIDIA's real compiler to $STAND_IN_LOG, with a hash of the source, and keeps the
- * source beside it. It is linked against that library, which provides every other function. */
+ * source beside it. It is linked against that library, REAL_COMPILER, which provides every other function. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdio.h>
@@ -8,7 +8,7 @@
 static __thread unsigned long source_hash;
 
 int nvrtcCreateProgram(void *program, const char *source, const char *name, int count, void *headers, void *names) {
-    typeof(nvrtcCreateProgram) *create = dlsym(dlopen("libnvrtc.so.13", RTLD_NOW), "nvrtcCreateProgram");
+    typeof(nvrtcCreateProgram) *create = dlsym(dlopen(REAL_COMPILER, RTLD_NOW), "nvrtcCreateProgram");
     source_hash = 0;
     for (const char *letter = source; *letter; letter++) source_hash = source_hash * 1000003 + *letter;
     char path[4096];
@@ -20,7 +20,7 @@ int nvrtcCreateProgram(void *program, const char *source, const char *name, int 
 }
 
 int nvrtcCompileProgram(void *program, int count, const char **options) {
-    int (*compile)(void *, int, const char **) = dlsym(dlopen("libnvrtc.so.13", RTLD_NOW), "nvrtcCompileProgram");
+    int (*compile)(void *, int, const char **) = dlsym(dlopen(REAL_COMPILER, RTLD_NOW), "nvrtcCompileProgram");
     int status = compile(program, count, options);
     FILE *log = fopen(getenv("STAND_IN_LOG"), "a");
     fprintf(log, "compile %d %016lx\n", status, source_hash);

@@ -1,9 +1,12 @@
 /* A stand-in for NVIDIA's driver library, for `cargo xtask gpu-check`. It runs no kernel: it writes one line per call to
  * $STAND_IN_LOG, invents times in which tensor cores win, and answers every read with the self-test's result.
  *
+ * It has the functions of the driver for CUDA 12.8, and a card of 8 GiB.
+ *
  * $STAND_IN_CAPABILITY  the compute capability, such as 89
  * $STAND_IN_SMALL       if set, the card has half as many multiprocessors
- * $STAND_IN_FAULT       a file; once it exists and starts with `m`, allocations fail, and with `l`, the device is lost
+ * $STAND_IN_FAULT       a file; once it exists and starts with `m`, allocations fail, and with `l`, the device is lost;
+ *                       with `t`, allocations fail after the first read, which ends the self-test
  *
  * Name it libcuda.so. NVIDIA's compiler would load a libcuda.so.1 and crash on it. */
 #define _GNU_SOURCE
@@ -28,6 +31,7 @@ typedef struct { CopyEnd from, to; size_t width, height; } Copy2D;
 
 static double now;
 static Stream default_stream;
+static _Atomic int has_read;
 
 static void record(const char *format, ...) {
     static int file = -1;
@@ -71,12 +75,12 @@ static int await(Stream *stream, long queued) {
 SUCCEEDS(cuInit) SUCCEEDS(cuCtxSetCurrent) SUCCEEDS(cuDevicePrimaryCtxRelease_v2) SUCCEEDS(cuFuncSetAttribute)
 SUCCEEDS(cuModuleUnload) SUCCEEDS(cuStreamDestroy_v2) SUCCEEDS(cuStreamWaitEvent)
 
-int cuDriverGetVersion(int *version) { *version = 13000; return SUCCESS; }
+int cuDriverGetVersion(int *version) { *version = 12080; return SUCCESS; }
 int cuDeviceGetCount(int *count) { *count = 1; return SUCCESS; }
 int cuDeviceGet(int *device, int number) { *device = number; return number ? INVALID_DEVICE : SUCCESS; }
 int cuDeviceGetName(char *name, int size) { snprintf(name, size, "stand-in"); return SUCCESS; }
 int cuDeviceGetPCIBusId(char *address, int size) { snprintf(address, size, "0000:07:00.0"); return SUCCESS; }
-int cuDeviceTotalMem_v2(size_t *bytes) { *bytes = 24ul << 30; return SUCCESS; }
+int cuDeviceTotalMem_v2(size_t *bytes) { *bytes = 8ul << 30; return SUCCESS; }
 int cuDevicePrimaryCtxRetain(void **context) { *context = &now; return SUCCESS; }
 int cuGetErrorName(int error, const char **name) { *name = "CUDA_ERROR"; return SUCCESS; }
 
@@ -120,7 +124,7 @@ int cuEventRecord(Event *event, Stream *stream) {
     return health();
 }
 
-int cuEventElapsedTime_v2(float *milliseconds, Event *start, Event *end) {
+int cuEventElapsedTime(float *milliseconds, Event *start, Event *end) {
     *milliseconds = end->time - start->time + 0.001;
     return health();
 }
@@ -138,7 +142,7 @@ int cuMemAllocHost_v2(char **memory, size_t bytes) {
 int cuMemFreeHost(char *memory) { return munmap(memory - PAGE, PAGE + *(size_t *)(memory - PAGE)); }
 
 int cuMemAlloc_v2(char **memory, size_t bytes) {
-    if (has_fault('m')) return OUT_OF_MEMORY;
+    if (has_fault('m') || (has_read && has_fault('t'))) return OUT_OF_MEMORY;
     record("allocate %zu\n", bytes);
     return cuMemAllocHost_v2(memory, bytes);
 }
@@ -163,6 +167,7 @@ int cuMemcpyDtoDAsync_v2(void *to, void *from, size_t bytes, Stream *stream) {
 
 int cuMemcpyDtoHAsync_v2(float *to, void *from, size_t bytes, Stream *stream) {
     for (size_t index = 0; index < bytes / sizeof *to; index++) to[index] = 16;
+    has_read = 1;
     record("read %d %zu\n", enqueue(stream), bytes);
     return health();
 }

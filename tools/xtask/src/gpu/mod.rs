@@ -2,11 +2,13 @@
 //! one.
 
 mod costs;
+mod fleet;
 mod node;
 pub mod pack;
 mod simulation;
 mod stand_in;
 mod stand_in_log;
+mod toolkit;
 mod vulkan;
 
 use std::path::{Path, PathBuf};
@@ -15,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::ValueEnum;
 
+use self::toolkit::{Compiler, StandIn};
 use crate::shell;
 
 /// A part of `gpu-check`.
@@ -30,10 +33,12 @@ enum GpuCheckPart {
     Sm90,
     /// A cache of kernels that comes from another card
     ChangedCard,
-    /// A broken toolkit, a lack of memory and a lost device
+    /// An old card, no compiler, a lack of memory and a lost device
     Faults,
     /// The utilisation of a simulated GPU in a cluster; needs quiet cores
     Simulation,
+    /// Four workers with simulated GPUs, whose trainer is stopped; needs quiet cores
+    Fleet,
     /// Processor time per evaluation; needs quiet cores
     HostCost,
 }
@@ -46,7 +51,10 @@ pub struct GpuCheckArguments {
     /// A binary with the features `cuda` and `wgpu` to check, instead of building one
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// The length of the simulation
+    /// The versions of NVIDIA's compiler for `sm89` and `sm90`; the other parts take the first
+    #[arg(long, value_delimiter = ',', default_value = "12,13")]
+    compilers: Vec<Compiler>,
+    /// The length of `simulation` and `fleet`
     #[arg(long, default_value_t = 10)]
     minutes: u64,
 }
@@ -67,6 +75,17 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
         [] => GpuCheckPart::value_variants(),
         parts => parts,
     };
+    let stand_ins = arguments.compilers.iter().map(|&compiler| StandIn {
+        root,
+        binary: &binary,
+        scratch: &scratch,
+        compiler,
+    });
+    let stand_ins = Vec::from_iter(stand_ins);
+    let kernels = |capability, device| {
+        let mut all = stand_ins.iter();
+        all.try_for_each(|stand_in| stand_in::kernels(*stand_in, capability, device))
+    };
     let mut failed = Vec::new();
     for part in parts {
         eprintln!("\n== {part:?}");
@@ -74,11 +93,12 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
         let outcome = match part {
             GpuCheckPart::Agreement => vulkan::agreement(&binary, &scratch),
             GpuCheckPart::Learning => vulkan::learning(&binary, &scratch),
-            GpuCheckPart::Sm89 => stand_in::kernels(root, &binary, &scratch, 89, "cuda:0"),
-            GpuCheckPart::Sm90 => stand_in::kernels(root, &binary, &scratch, 90, "cuda:0:bf16"),
-            GpuCheckPart::ChangedCard => stand_in::changed_card(root, &binary, &scratch),
-            GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
+            GpuCheckPart::Sm89 => kernels(89, "cuda:0"),
+            GpuCheckPart::Sm90 => kernels(90, "cuda:0:bf16"),
+            GpuCheckPart::ChangedCard => stand_in::changed_card(stand_ins[0]),
+            GpuCheckPart::Faults => stand_in::faults(stand_ins[0]),
             GpuCheckPart::HostCost => costs::host_cost(&binary, &scratch),
+            GpuCheckPart::Fleet => fleet::run(&binary, &scratch, time),
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
         };
         match outcome {

@@ -166,6 +166,19 @@ impl CheckedNode {
         }
     }
 
+    /// Sends SIGTERM, and waits for the node's end.
+    pub fn terminate(&self) -> anyhow::Result<()> {
+        let mut process = self.process.borrow_mut();
+        let sent = Command::new("kill")
+            .arg(process.id().to_string())
+            .status()?;
+        ensure!(
+            sent.success() && process.wait()?.success(),
+            "the node did not stop well"
+        );
+        Ok(())
+    }
+
     pub fn wait_for_champion(&self) -> anyhow::Result<Value> {
         self.wait_for("a champion", || {
             let models = self.list("/v1/models").ok()?;

@@ -3,27 +3,24 @@
 //! results or speed.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 use super::node::{CheckedNode, Riftmesh};
-use super::stand_in_log::DriverCalls;
-use crate::shell;
-
-/// NVIDIA's Python packages with the compiler and the headers.
-const PACKAGES: [&str; 4] = [
-    "nvidia-cuda-nvrtc==13.0.*",
-    "nvidia-cuda-runtime==13.0.*",
-    "nvidia-cuda-crt==13.0.*",
-    "nvidia-cuda-cccl==13.0.*",
-];
+use super::stand_in_log::{DriverCalls, StreamWork};
+use super::toolkit::{PACKAGES, StandIn};
 
 /// The 3x3 convolutions of the 96x6 network.
 const CONVOLUTIONS: u64 = 13;
 const LAUNCHES_PER_BATCH_MAX: u64 = 110;
-/// Training reads its losses after this many steps.
+/// SOAP may add 15 % to the 803 launches of a step with AdamW.
+const LAUNCHES_PER_STEP_MAX: u64 = 923;
+/// Mixed precision adds this many, which convert tensors.
+const CASTS_PER_STEP: u64 = 72;
+/// The stand-in has 8 GiB. A training leaves this much to self-play, matches and the driver.
+const TRAINING_MIB_MAX: u64 = 6 << 10;
+/// Training refreshes its bases and reads its losses after this many steps.
 const STEPS_PER_READ: u64 = 20;
 /// An elementwise kernel works in place only if its input has no other handle, and `initialize_memory` in cubecl-cuda
 /// holds one on another thread for a moment. So a second training may need a variant that the first one never compiled.
@@ -40,60 +37,21 @@ const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
 struct DriverFault {
     name: &'static str,
     /// The node must report one of these.
-    messages: [&'static str; 2],
+    messages: &'static [&'static str],
+    /// The most attempts that its jobs may lose in all.
+    attempts: u64,
 }
 
 const NO_MEMORY: DriverFault = DriverFault {
     name: "memory",
-    messages: ["memory", "status 2"],
+    messages: &["did not fit the memory"],
+    attempts: 1,
 };
 const LOST: DriverFault = DriverFault {
     name: "lost",
-    messages: ["launch", "status 719"],
+    messages: &["launch", "status 719"],
+    attempts: 0,
 };
-
-/// Installs NVIDIA's packages below `scratch`, and returns the toolkit's folder.
-fn toolkit(scratch: &Path) -> anyhow::Result<PathBuf> {
-    let toolkit = scratch.join("packages/nvidia/cu13");
-    if !toolkit.is_dir() {
-        let mut pip = shell::command(
-            scratch,
-            "python3",
-            "-m pip install --quiet --target packages",
-        );
-        shell::execute(pip.args(PACKAGES), "install Python 3 with pip")?;
-    }
-    Ok(toolkit)
-}
-
-/// Builds the stand-in, and returns the program that runs behind it in the new folder `name`.
-fn behind_stand_in(
-    root: &Path,
-    binary: &Path,
-    scratch: &Path,
-    name: &str,
-    capability: u32,
-) -> anyhow::Result<Riftmesh> {
-    let program = Riftmesh::new(binary, scratch.join(name))?;
-    let (folder, toolkit) = (program.folder.clone(), toolkit(scratch)?);
-    let compiler = toolkit.join("lib/libnvrtc.so.13").display().to_string();
-    for (source, library, linked) in [
-        ("driver.c", "libcuda.so", "-lc"),
-        ("compiler.c", "libnvrtc.so", &compiler),
-    ] {
-        let options = "-O1 -Wall -Werror -shared -fPIC -Wl,--no-as-needed";
-        let mut cc = shell::command(&folder, "cc", options);
-        cc.arg(root.join("tools/xtask/stand-in").join(source));
-        shell::execute(cc.args([linked, "-o", library]), "install gcc")?;
-    }
-    let libraries = std::env::join_paths([&folder, &toolkit.join("lib")])?;
-    Ok(program
-        .with("LD_LIBRARY_PATH", libraries)
-        .with("CUDA_PATH", toolkit)
-        .with("STAND_IN_CAPABILITY", capability.to_string())
-        .with("STAND_IN_LOG", folder.join("driver.log"))
-        .with("STAND_IN_FAULT", folder.join("fault")))
-}
 
 /// Runs `line` and returns its calls of the driver and the compiler.
 fn calls_of(program: &Riftmesh, line: &str) -> anyhow::Result<DriverCalls> {
@@ -107,18 +65,25 @@ fn calls_of(program: &Riftmesh, line: &str) -> anyhow::Result<DriverCalls> {
     Ok(calls)
 }
 
-/// Checks inference and training of the 96x6 network, each in a first process and in a second one.
-pub fn kernels(
-    root: &Path,
-    binary: &Path,
-    scratch: &Path,
-    capability: u32,
-    device: &str,
-) -> anyhow::Result<()> {
-    let name = format!("sm{capability}");
-    let program = behind_stand_in(root, binary, scratch, &name, capability)?;
+/// Checks inference and training of the 96x6 network, each in a first process and in a second one, and then that the
+/// largest board compiles and fits the memory.
+pub fn kernels(stand_in: StandIn<'_>, capability: u32, device: &str) -> anyhow::Result<()> {
+    let program = stand_in.program(&format!("sm{capability}"), capability)?;
     inference(&program, device)?;
-    training(&program, device)
+    training(&program, device)?;
+    largest_board(&program, device)
+}
+
+fn largest_board(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
+    let options = "--only evaluation --batches 16,64 --seconds 0 --configurations hexagonal_2p";
+    let playing = calls_of(program, &format!("measure --device {device} {options}"))?;
+    program.run("selfplay hexagonal_2p --device cpu --games 6 --simulations 2 --full-percent 100 --out large")?;
+    let options = format!("--device {device} --shape parity --batch 1024 --steps 2 --out third");
+    let training = calls_of(program, &format!("train large {options}"))?;
+    let [playing, training] = [playing, training].map(|calls| calls.allocated_max >> 20);
+    eprintln!("on hexagonal, evaluation took {playing} MiB of the device, and training {training}");
+    ensure!(training <= TRAINING_MIB_MAX, "the training does not fit");
+    Ok(())
 }
 
 fn inference(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
@@ -159,14 +124,20 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     let (left, most) = (second.allocated >> 20, second.allocated_max >> 20);
     eprintln!("training took {most} MiB of the device, and left {left}");
     ensure!(most > 0, "the stand-in logged no allocation");
+    ensure!(most <= TRAINING_MIB_MAX, "the training does not fit");
     ensure!(left <= most / 10, "a training keeps its memory");
-    // Only the steps' results have many launches. The last of them comes after the weights have been uploaded.
-    let steps = second
-        .results
-        .iter()
-        .rfind(|work| work.launches > 100 * STEPS_PER_READ)
-        .context("the losses were not read")?;
-    eprintln!("{STEPS_PER_READ} training steps of 1,024 rows: {steps}");
+    // The last long run of launches ends where a refresh reads the covariances, and the rest of that step follows.
+    let is_steps = |pair: &&[StreamWork]| pair[0].launches > 100 * STEPS_PER_READ;
+    let Some([steps, refresh]) = second.results.windows(2).rfind(is_steps) else {
+        bail!("the bases were not refreshed");
+    };
+    eprintln!(
+        "{STEPS_PER_READ} training steps of 1,024 rows: {steps}\nthe refresh of the bases: {refresh}"
+    );
+    let each = (steps.launches + refresh.launches) / STEPS_PER_READ;
+    eprintln!("{each} launches for each step");
+    let most = LAUNCHES_PER_STEP_MAX + u64::from(device.ends_with("bf16")) * CASTS_PER_STEP;
+    ensure!(each <= most, "a step has more than {most} launches");
     ensure!(
         steps.largest_upload < WEIGHT_BYTES && steps.uploaded < STEPS_PER_READ * WEIGHT_BYTES,
         "a step uploads as much as the weights"
@@ -188,7 +159,7 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
 }
 
 /// Checks that a card is tuned anew when the cache of kernels comes from another one of the same compute capability.
-pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+pub fn changed_card(stand_in: StandIn<'_>) -> anyhow::Result<()> {
     let compiled = |program: &Riftmesh| {
         let multiply = "measure --device cuda:0 --only product --seconds 1";
         // The probe of the toolkit is never loaded, so it has no name. It is compiled once for all cards.
@@ -196,9 +167,9 @@ pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Resul
         calls_of(program, multiply).map(|calls| calls.compiled.iter().filter(has_name).count())
     };
     let small = |program: Riftmesh| program.with("STAND_IN_SMALL", "1");
-    let fresh = behind_stand_in(root, binary, scratch, "first-card", 89)?;
+    let fresh = stand_in.program("first-card", 89)?;
     let expected = compiled(&small(fresh))?;
-    let moved = behind_stand_in(root, binary, scratch, "changed-card", 89)?;
+    let moved = stand_in.program("changed-card", 89)?;
     ensure!(expected.min(compiled(&moved)?) > 0, "nothing was compiled");
     ensure!(
         compiled(&small(moved))? == expected,
@@ -207,33 +178,41 @@ pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Resul
     Ok(())
 }
 
-/// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
-/// lost device rest the device and cost no job an attempt, also if the trainer meets it.
-pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
-    let program = behind_stand_in(root, binary, scratch, "headers", 89)?;
-    let headers = program.folder.join("include");
-    fs::create_dir(&headers)?;
-    for entry in fs::read_dir(toolkit(scratch)?.join("include"))? {
-        let entry = entry?;
-        if entry.file_name() != "crt" {
-            std::os::unix::fs::symlink(entry.path(), headers.join(entry.file_name()))?;
-        }
-    }
-    let folder = program.folder.clone();
-    let program = program.with("CUDA_PATH", folder);
+/// Returns the message with which a node with `program`'s GPU refuses to start.
+fn refusal(program: &Riftmesh) -> anyhow::Result<String> {
     program.run("cluster create --out credential")?;
-    let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
+    let node = CheckedNode::start(program, "gpu", None, GPU_NODE)?;
     let Err(refusal) = node.wait_for("the self-test", || node.get("/metrics").ok()) else {
-        bail!("the node started without the tensor cores' headers");
+        bail!("the node has started");
     };
-    let refusal_text = refusal.to_string();
-    eprintln!("without nvidia-cuda-crt, {refusal_text}");
-    ensure!(
-        refusal_text.contains("cannot open source file"),
-        "the node did not give the compiler's message"
-    );
+    eprintln!("{refusal}");
+    Ok(refusal.to_string())
+}
 
-    let program = |name| behind_stand_in(root, binary, scratch, name, 89);
+/// Checks that an old card and a lack of the compiler are named, and keep a node from starting only if it has asked for
+/// that GPU. A lack of memory and a lost device must rest the device, also if the trainer meets them.
+pub fn faults(stand_in: StandIn<'_>) -> anyhow::Result<()> {
+    let is_named = refusal(&stand_in.program("old", 70)?)?.contains("the card is too old");
+    ensure!(is_named, "the node did not say that the card is too old");
+    let program = stand_in.program("no-compiler", 89)?;
+    fs::remove_dir_all(program.folder.join(PACKAGES))?;
+    ensure!(
+        refusal(&program)?.contains("extra `[cuda]`"),
+        "the node gave no advice"
+    );
+    let node = CheckedNode::start(
+        &program,
+        "auto",
+        None,
+        "--bootstrap-expect 1 --slots 1 --gpu auto",
+    )?;
+    node.wait_for("a failed GPU in the list", || {
+        let members = node.list("/v1/members").ok()?;
+        (members.first()?["report"]["devices"][0]["state"] == "failed").then_some(())
+    })?;
+    drop(node);
+
+    let program = |name| stand_in.program(name, 89);
     fault_in_selfplay(&program("memory")?, NO_MEMORY, 0.0)?;
     fault_in_selfplay(&program("lost")?, LOST, 3.0)?;
     fault_in_training(&program("training")?)
@@ -254,11 +233,17 @@ fn fault_in_selfplay(program: &Riftmesh, fault: DriverFault, batches: f64) -> an
 fn fault_in_training(program: &Riftmesh) -> anyhow::Result<()> {
     program.run("cluster create --out credential")?;
     let node = CheckedNode::start(program, "gpu", None, &format!("{GPU_NODE} --kinds train"))?;
+    node.wait_for("the self-test", || node.get("/metrics").ok())?;
+    // A trainer that had its memory already would tune every kernel in vain before it read the fault.
+    let fault = DriverFault {
+        name: "trainer's memory",
+        ..NO_MEMORY
+    };
+    fs::write(program.folder.join("fault"), fault.name)?;
     let plays = "--role worker --slots 1 --kinds selfplay";
-    let player = CheckedNode::start(program, "cpu", Some(node.address), plays)?;
+    let _player = CheckedNode::start(program, "cpu", Some(node.address), plays)?;
     let training = || node.list("/v1/jobs?kind=train&state=leased").ok()?.pop();
-    player.wait_for("a training", training)?;
-    inject(program, &node, NO_MEMORY, "/v1/jobs?kind=train")?;
+    inject(program, &node, fault, "/v1/jobs?kind=train")?;
     let log = program.folder.join("driver.log");
     fs::write(&log, "")?;
     // The self-test launches kernels too, but it reduces nothing.
@@ -296,8 +281,13 @@ fn inject(
             .all(|job| job["state"].get("leased").is_none())
             .then_some(jobs)
     })?;
-    let is_whole = |job: &Value| job["failures"] == 0 && job["losses"] == 0;
-    let are_whole = !jobs.is_empty() && jobs.iter().all(is_whole);
-    ensure!(are_whole, "a job lost an attempt");
+    let counts = jobs
+        .iter()
+        .flat_map(|job| [&job["failures"], &job["losses"]]);
+    let lost: u64 = counts.filter_map(Value::as_u64).sum();
+    ensure!(
+        !jobs.is_empty() && lost <= fault.attempts,
+        "the jobs lost {lost} attempts"
+    );
     Ok(fs::remove_file(trigger)?)
 }

@@ -23,7 +23,7 @@ fn install(scratch: &Path) -> anyhow::Result<()> {
     shell::run(scratch, "apt-get", &packages, &[], setup)
 }
 
-/// Compares the forward pass, the gradient and 20 optimiser steps with the reference, on both forms of board.
+/// Compares the forward pass, the gradient and 40 steps of SOAP with the reference, on both forms of board.
 pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("agreement"))?;
     install(&program.folder)?;
