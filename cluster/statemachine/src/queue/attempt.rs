@@ -282,11 +282,6 @@ impl State {
             return;
         }
         let watches_its_disk = self.has_level_9();
-        let has_several_gpus = |it: &Session| it.record.node == node && it.record.gpus() > 1;
-        // Such a worker rests the GPU that has failed, and the others go on.
-        let rests_one_gpu = matches!(end, AttemptEnd::Returned(Loss::NoDevice | Loss::Stalled))
-            && self.has_level_10()
-            && self.nodes.sessions.values().any(has_several_gpus);
         let record = self.attempts.nodes.entry(node).or_default();
         match end {
             AttemptEnd::Done => {
@@ -305,7 +300,7 @@ impl State {
                 // A missing input is not the node's fault, and a cooldown would outlast a full disk.
                 let is_excused =
                     *reason == Loss::MissingInput || (*reason == Loss::NoSpace && watches_its_disk);
-                if end.is_fault() && !is_excused && !rests_one_gpu {
+                if end.is_fault() && !is_excused {
                     self.record_fault(node, job, end);
                 }
             }
@@ -340,6 +335,11 @@ impl State {
     fn record_fault(&mut self, node: NodeId, job: JobId, end: &AttemptEnd) {
         let is_other = |other: &Session| other.record.node != node && other.record.slots > 0;
         let has_others = self.healthy_sessions().any(is_other);
+        let has_several_gpus = |it: &Session| it.record.node == node && it.record.gpus() > 1;
+        // Such a worker rests the GPU that has failed, and the others go on.
+        let rests_one_gpu = matches!(end, AttemptEnd::Returned(Loss::NoDevice | Loss::Stalled))
+            && self.has_level_10()
+            && self.nodes.sessions.values().any(has_several_gpus);
         let record = self.attempts.nodes.entry(node).or_default();
         record.consecutive_faults.retain(|known| *known != job);
         record.consecutive_faults.push(job);
@@ -356,7 +356,7 @@ impl State {
             Some(until) => until <= self.head.now,
             None => record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN,
         };
-        if begins && has_others {
+        if begins && has_others && !rests_one_gpu {
             let until = self.head.now + NODE_COOLDOWN;
             record.cooldown_until = Some(until);
             self.effects.push(Effect::CooldownStarted { node, until });

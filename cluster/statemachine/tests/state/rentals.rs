@@ -240,5 +240,8 @@ fn the_faults_of_one_gpu_do_not_rest_a_machine_that_has_others() {
             cluster.reply(None, Body::Release { job, token, reason });
         }
         assert_eq!(cluster.0.node_cooldown(node).is_some(), rests);
+        // The planner reads them, to move the training away if no GPU there works.
+        let faults = &cluster.0.node_record(node).unwrap().consecutive_faults;
+        assert!(!faults.is_empty());
     }
 }
