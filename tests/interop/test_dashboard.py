@@ -431,6 +431,7 @@ def test_markup_in_every_field_stays_text(page: Page, launcher: Launcher) -> Non
         if path.startswith("/v1/members") and answer[0]["report"]:
             answer[0]["report"]["devices"] = [
                 {"model": "gpu", "driver": "driver", "busy_percent": 5, "memory_mib": 9, "memory_used_mib": 1}
+                | {"name": "cuda:0", "state": "working", "positions_per_second": 7, "rows_per_second": 0}
             ]
         route.fulfill(json={"answer": with_markup(answer)})
 

@@ -71,3 +71,6 @@ const _: () = assert!(
     JOB_PAYLOAD_BYTES_MAX * SUBMIT_JOBS_MAX <= MESSAGE_BYTES_MAX,
     "a full submission fits a message"
 );
+
+/// The memory of a GPU whose driver does not report it, as Vulkan's do not. Few cards have less.
+pub const ASSUMED_GPU_MIB: u32 = 2 << 10;

@@ -32,7 +32,8 @@ pub fn table<'a>(gpus: &[ListedGpu<'a>]) -> Table<ListedGpu<'a>> {
         .cut("MODEL", |(_, gpu)| or_dash(non_empty(&gpu.model)))
 }
 
-/// Returns the lines of `status`: a table of at most `most` GPUs, those in trouble first, below a sum if there are more.
+/// Returns the lines of `status`: a table of at most `most` GPUs, those in trouble first, below a sum if there are
+/// more.
 pub fn status_lines(members: &[MemberAnswer], most: usize, room: Option<usize>) -> Vec<String> {
     let mut gpus = gpus_of(members);
     gpus.sort_by_key(|(_, gpu)| {

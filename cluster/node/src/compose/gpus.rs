@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::future::join_all;
+use riftmesh_base::limits::ASSUMED_GPU_MIB;
 use riftmesh_statemachine::bounds::SLOTS_MAX;
 
 use crate::monitoring::gpus::{TestedGpu, device_at};
@@ -71,7 +72,8 @@ pub(super) async fn start(
     Ok((config, TestedDevices { devices, gpus }))
 }
 
-/// Returns the memory of a GPU as `nvidia-smi` shows it, or else as its runner has seen it, or 0.
+/// Returns the memory of a GPU as `nvidia-smi` shows it, or else as its runner has seen it. It is never zero,
+/// because the loop reserves the same on all GPUs, and its jobs could then share none.
 fn memory_mib(gpu: &TestedGpu) -> u32 {
     let GpuIdentity {
         pci_address,
@@ -80,11 +82,13 @@ fn memory_mib(gpu: &TestedGpu) -> u32 {
     } = gpu.identity.clone().unwrap_or_default();
     let report = pci_address.as_deref().and_then(device_at);
     let mib = report.map_or(0, |it| it.memory_mib).max(memory_mib);
-    if mib == 0 {
-        tracing::info!(
-            device = gpu.name,
-            "the driver does not report this GPU's memory; give --gpu-memory-mib to run jobs that reserve some"
-        );
+    if mib > 0 {
+        return mib;
     }
-    mib
+    tracing::info!(
+        device = gpu.name,
+        "the driver does not report this GPU's memory, so jobs may reserve {ASSUMED_GPU_MIB} MiB; \
+         --gpu-memory-mib changes that"
+    );
+    ASSUMED_GPU_MIB
 }

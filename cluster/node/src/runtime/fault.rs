@@ -1,4 +1,4 @@
-//! Failures caused by the machine rather than the job. All but one leave the job its attempts.
+//! Failures caused by the machine rather than the job. Only `NoGpuMemory` costs the job an attempt.
 
 use std::fmt;
 use std::io::ErrorKind;

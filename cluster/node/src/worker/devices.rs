@@ -1,5 +1,6 @@
 //! Assigns jobs to a worker's devices, and tracks device cooldowns.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,8 +24,8 @@ pub const ENDED_JOB_TIME: Duration = Duration::from_secs(60);
 pub struct GpuSharing {
     /// The most jobs that the workload plans for one GPU.
     pub jobs: u16,
-    /// True if a GPU should start one more job of this kind. It runs the first jobs, and has lately ended the second.
-    pub has_room: fn(JobKind, &[BoundJob], &[BoundJob]) -> bool,
+    /// True if a GPU should start one more job of this kind.
+    pub has_room: fn(JobKind, running: &[BoundJob], lately_ended: &[BoundJob]) -> bool,
 }
 
 /// Only the jobs' reservations of memory limit them.
@@ -73,6 +74,12 @@ pub struct BoundJob {
     pub left: Option<u64>,
 }
 
+impl BoundJob {
+    fn may_fill_gpu(&self) -> bool {
+        !self.is_planned && self.needs.device == DeviceNeed::Cuda
+    }
+}
+
 /// The backoff state after consecutive machine faults.
 #[derive(Debug)]
 struct Cooldown {
@@ -118,8 +125,8 @@ fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
 fn takes_jobs(devices: &[DeviceState], now: Instant) -> impl Fn(&DeviceState) -> bool + use<> {
     let in_cooldown = move |device: &DeviceState| device.cooldown_reason(now).is_some();
     let any_cooldown = devices.iter().any(in_cooldown);
-    let reserves = |job: &BoundJob| !job.is_planned && job.needs.device == DeviceNeed::Cuda;
-    move |device| !(in_cooldown(device) || any_cooldown && device.jobs.values().any(reserves))
+    let is_reserved = |device: &DeviceState| device.jobs.values().any(BoundJob::may_fill_gpu);
+    move |device| !(in_cooldown(device) || any_cooldown && is_reserved(device))
 }
 
 impl WorkerDevices {
@@ -146,6 +153,8 @@ impl WorkerDevices {
 
     /// Binds a job to the least loaded device. Prefers devices that take jobs, then idle ones, because the job may
     /// have reserved a whole GPU, then those with room for its kind, fewer jobs of its kind, and fewer used slots.
+    /// For a planned job, room counts before the other planned jobs do, and a training stays on the GPU that has its
+    /// kernels.
     pub fn bind(
         self: &Arc<Self>,
         token: FencingToken,
@@ -177,12 +186,20 @@ impl WorkerDevices {
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind, now));
             let cooling = state.cooldown_reason(now).is_some();
             let has_it = state.jobs.contains_key(&token);
+            let is_closed = match is_planned {
+                true => state.jobs.values().any(BoundJob::may_fill_gpu),
+                false => is_taken,
+            };
+            let trains = is_planned && kind == Some(JobKind::Train);
+            let trained = state.ended.get(&JobKind::Train).filter(|_| trains);
             (
                 has_it,
                 cooling,
                 !takes_jobs(state),
-                is_taken,
+                is_closed,
                 is_full,
+                Reverse(trained.map(|(_, at)| *at)),
+                is_taken,
                 same,
                 slots,
             )
@@ -475,6 +492,16 @@ mod tests {
         assert_ne!(first.name, second.name);
         assert_eq!(busier.name, second.name);
         assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
+    }
+
+    #[test]
+    fn a_training_returns_to_its_gpu() {
+        let devices = two();
+        let bind = |token, kind| planned(&devices, token, kind);
+        let (games, first) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
+        let name = first.name.clone();
+        drop((games, first));
+        assert_eq!(bind(3, JobKind::Train).name, name);
     }
 
     #[test]

@@ -90,7 +90,7 @@ pub struct GpuIdentity {
     pub memory_mib: u32,
 }
 
-/// The work of a GPU. All but the rows are that for self-play and matches.
+/// The work of a GPU. Training counts only in `trained_rows`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceTotals {
     /// The time for which it computed, by its own clock.

@@ -1,13 +1,13 @@
 //! Sizes a training's passes to a GPU's memory. A step adds up the gradients of its passes, so the memory decides only
 //! how fast it is.
 
+use riftmesh_base::limits::ASSUMED_GPU_MIB;
+
 use crate::device::GpuFacts;
 use crate::device::staging::padded;
 use crate::encode::frame::{Frame, TAPS};
 use crate::net::weights::NetDims;
 
-/// Vulkan's drivers do not tell wgpu the size of their memory, and few cards have less than this.
-const ASSUMED_BYTES: u64 = 2 << 30;
 /// A training takes at most one in this many bytes, because self-play and matches share its GPU.
 const MEMORY_PARTS: u64 = 2;
 
@@ -17,7 +17,8 @@ pub(crate) fn rows_per_pass(facts: &GpuFacts, dims: NetDims, frame: &Frame, batc
     let (trunk, policy) = (8 * dims.blocks + 24, 40);
     let bytes = |per_square: usize| (per_square * frame.area() * size_of::<f32>()) as u64;
     let planes = padded(dims.action_planes);
-    let room = facts.memory_bytes.unwrap_or(ASSUMED_BYTES) / MEMORY_PARTS;
+    let assumed = u64::from(ASSUMED_GPU_MIB) << 20;
+    let room = facts.memory_bytes.unwrap_or(assumed) / MEMORY_PARTS;
     let by_memory = room / bytes(trunk * dims.channels + policy * planes);
     // Some kernels of a convolution copy its input once for each tap.
     let by_tensor = facts.tensor_bytes_max / bytes(planes.max(TAPS * dims.channels));

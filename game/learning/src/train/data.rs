@@ -22,8 +22,8 @@ use super::{TrainError, TrainJob, TrainSettings};
 
 /// Windows up to this size are read whole if they fit, so that even a short run has validation games.
 const SAMPLE_ROWS_MIN: f64 = 8_000.0;
-/// One in this many rows that a run reads is among the window's newest, of which it leaves none out. So the loop misses no
-/// row while it makes this many draws for each new one, as far as [`reads_newest_rows`] holds.
+/// One in this many rows that a run reads is among the window's newest, of which it leaves none out. So the loop
+/// misses no row while it makes this many draws for each new one, as far as [`reads_newest_rows`] holds.
 pub const DRAWS_PER_NEWEST_ROW: f64 = 2.0;
 
 /// The key of a manifest's metric: the share of the window's rows that come from games with the pie rule.

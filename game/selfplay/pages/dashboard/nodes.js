@@ -127,7 +127,9 @@ const nodeTable = (members, status) =>
         cpuMeter(member),
         report && memoryMeter(report.load),
         report?.devices.flatMap((gpu) => [
-          gpu.busy_percent === null ? details(gpu.model) : meter(`${gpu.busy_percent}% ${gpu.model}`, gpu.busy_percent, 100),
+          gpu.busy_percent === null
+            ? details(gpu.model)
+            : meter(`${gpu.busy_percent}% ${gpu.model}`, gpu.busy_percent, 100),
           details(gpuWork(gpu)),
         ]),
         slotsOf(member),

@@ -219,6 +219,14 @@ impl Fleet {
         self.selfplay_slots(policy, device) - withheld
     }
 
+    /// Returns the number of GPUs that get self-play now.
+    pub fn playing_gpus(&self) -> u32 {
+        let workers = self.workers.iter().filter(|worker| worker.gets_jobs);
+        workers
+            .map(|it| it.capacity(JobKind::Selfplay, DeviceNeed::Cuda))
+            .sum()
+    }
+
     /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.
     pub fn draining_jobs(&self, device: DeviceNeed) -> u32 {
         match device {

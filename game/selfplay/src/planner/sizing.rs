@@ -210,7 +210,8 @@ impl Sizing<'_> {
 
     /// True if the configuration has so many GPUs that its trainer gets one to itself.
     pub fn has_own_trainer(&self) -> bool {
-        let gpus = self.share * f64::from(self.slots(DeviceNeed::Cuda));
+        let gpus = self.slots(DeviceNeed::Cuda).min(self.fleet.playing_gpus());
+        let gpus = self.share * f64::from(gpus);
         self.device(JobKind::Train) == DeviceNeed::Cuda && gpus >= GPUS_FOR_OWN_TRAINER
     }
 

@@ -244,7 +244,7 @@ fn shape_of(state: &State, name: &ConfigurationName, model: Option<BlobHash>) ->
     state.model(name, model?)?.record.shape.parse().ok()
 }
 
-/// Returns the work of a network of `shape` for each that one of `unit` takes.
+/// Returns how many times as much work a network of `shape` takes as one of `unit`.
 pub fn relative_work(shape: NetShape, unit: NetShape) -> f64 {
     let work = |shape: NetShape| (shape.blocks() * shape.channels().pow(2)) as f64;
     work(shape) / work(unit)

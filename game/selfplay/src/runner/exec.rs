@@ -1,7 +1,7 @@
 //! The runner process. It runs one assignment and exits, or stays warm on a GPU and runs each assignment that it is
 //! given on a thread of its own. It never outlives its node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -98,17 +98,16 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
         None => *tested.get_or_init(|| ()),
     }
     let mut stops = BTreeMap::<_, Arc<AtomicBool>>::new();
-    let mut giving_way = BTreeSet::new();
+    let mut uses = BTreeMap::new();
     loop {
         match events.recv_timeout(WATCH_INTERVAL).ok() {
             Some(Event::Run(order)) => {
                 let (grant, tested) = (order.grant, Arc::clone(&tested));
                 let stop = Arc::clone(stops.entry(grant).or_default());
-                match order.line.gpu_use {
-                    GpuUse::Shares => {}
-                    GpuUse::GivesWay => giving_way.extend([grant]),
-                    GpuUse::Takes => (giving_way.iter().filter_map(|other| stops.get(other)))
-                        .for_each(|stop| stop.store(true, Ordering::Relaxed)),
+                uses.insert(grant, order.line.gpu_use);
+                if uses.values().any(|it| *it == GpuUse::Takes) {
+                    let giving_way = uses.iter().filter(|(_, it)| **it == GpuUse::GivesWay);
+                    giving_way.for_each(|(other, _)| stops[other].store(true, Ordering::Relaxed));
                 }
                 let started = spawn("job", &sender, move || {
                     tested.wait();
@@ -137,7 +136,7 @@ fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<Chi
                     return Ok(Some(line));
                 }
                 stops.remove(&grant);
-                giving_way.remove(&grant);
+                uses.remove(&grant);
                 ToNode { grant, ..node }.send(&line);
             }
             Some(Event::Tested(line)) if line.is_last() => return Ok(Some(line)),

@@ -27,7 +27,8 @@ pub struct Stacks {
     biases: Range<usize>,
     /// From the order of [`DeviceLayout`] to that of the stacks.
     pub values: Rearrangement,
-    /// From a list with one square matrix for each axis of each tensor, to one padded batch for each axis of each stack.
+    /// From a list with one square matrix for each axis of each tensor, to one padded batch for each axis of each
+    /// stack.
     squares: Rearrangement,
 }
 
@@ -77,8 +78,8 @@ impl Stacks {
         }
     }
 
-    /// Multiplies each axis of the stacked `values` with its batch of `matrices`. `observe` gets the number of the batch
-    /// and the product, `[members, all other axes, this axis]`.
+    /// Multiplies each axis of the stacked `values` with its batch of `matrices`. `observe` gets the number of the
+    /// batch and the product, `[members, all other axes, this axis]`.
     pub fn transform(
         &self,
         values: Tensor<1>,
