@@ -43,6 +43,9 @@ pub struct ClusterLayout {
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
+    /// True once `--slots` has been given, so that the worker adds none for its GPUs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_set_slots: bool,
     pub configuration: WeightedConfigurations,
     pub preset: Preset,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -70,7 +73,7 @@ fn is_cpu(device: &DeviceChoice) -> bool {
 impl ClusterLayout {
     /// True if the only worker has the slots that it would choose itself, apart from those for its GPUs.
     pub fn has_usual_slots(&self) -> bool {
-        self.workers == 1 && self.slots == cores()
+        !self.has_set_slots && self.workers == 1 && self.slots == cores()
     }
 
     pub fn start(&self) -> StartOptions {
@@ -252,6 +255,7 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpArgs) -> anyhow::Result<Clus
         voters: 3,
         workers: 1,
         slots: (cores() / options.workers.unwrap_or(1).max(1)).max(1),
+        has_set_slots: false,
         configuration: "hex8_2p".parse().map_err(anyhow::Error::msg)?,
         preset: Preset::Tiny,
         tuning: Tuning::default(),
@@ -265,6 +269,7 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpArgs) -> anyhow::Result<Clus
         voters: options.voters.unwrap_or(base.voters),
         workers: options.workers.unwrap_or(base.workers),
         slots: options.slots.unwrap_or(base.slots),
+        has_set_slots: options.slots.is_some() || base.has_set_slots,
         configuration: options.configuration.clone().unwrap_or(base.configuration),
         preset: options.preset.unwrap_or(base.preset),
         tuning: options.tuning.or(base.tuning),
