@@ -12,9 +12,15 @@ const WORKERS: usize = 4;
 const TRAINED_MIN: f64 = 0.9;
 const WORKING_MIN: f64 = 0.9;
 const STAYED_MIN: f64 = 0.95;
-/// A processor would need minutes for a real GPU's job. The larger network makes training the limit, as it is in a large
-/// fleet, although the simulated GPUs share a few cores.
-const SETTINGS: [&str; 3] = ["job-time 10s", "row-percent 50", "shape small"];
+/// A processor would need minutes for a real GPU's job. Rows from every decision and many draws make training the
+/// limit, as it is in a large fleet.
+const SETTINGS: [&str; 5] = [
+    "games 8",
+    "job-time 10s",
+    "row-percent 100",
+    "draws 6",
+    "training-rows 500",
+];
 
 fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
@@ -39,7 +45,11 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         )
     };
     let workers: Vec<_> = (0..WORKERS).map(start).collect::<Result<_, _>>()?;
-    voter.wait_for_champion()?;
+    voter.wait_for("two networks", || {
+        trainings(&voter, "done").ok()?.get(1).cloned()
+    })?;
+    // The speeds are known now, so the time of a job can decide its games.
+    program.run(&format!("learn unset all games --addr {address}"))?;
     let begin = Instant::now();
     let (mut shares, mut stopped) = (Vec::new(), None);
     let earlier = trainings(&voter, "done")?.len();

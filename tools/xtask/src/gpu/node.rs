@@ -110,7 +110,7 @@ impl CheckedNode {
         let address = free_address()?;
         let line = format!(
             "node run --lifeline --dir {name} --name {name} --listen {address} --http {address} --seeds {} \
-             --credential credential --preset scratch --budget 4 {options}",
+             --credential credential --preset scratch {options}",
             seed.unwrap_or(address)
         );
         let log = program.folder.join(format!("{name}.log"));

@@ -45,7 +45,12 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
     let program = Riftmesh::new(binary, scratch.join("simulation"))?
         .with("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME);
     program.run("cluster create --out credential")?;
-    let cpu = CheckedNode::start(&program, "cpu", None, "--bootstrap-expect 1 --slots 1")?;
+    let cpu = CheckedNode::start(
+        &program,
+        "cpu",
+        None,
+        "--bootstrap-expect 1 --slots 1 --budget 4",
+    )?;
     cpu.wait_for_champion()?;
     for setting in ["budget 64", "verdict-rows 1000000", "selfplay-device cuda"] {
         program.run(&format!("learn set all {setting} --addr {}", cpu.address))?;

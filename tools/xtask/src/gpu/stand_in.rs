@@ -31,7 +31,7 @@ const ELEMENTWISE: [&str; 4] = ["elemwise_fuse", "binop", "unary", "mask_"];
 const WEIGHT_BYTES: u64 = 4_000_000;
 
 /// The options of a node that is a whole cluster.
-const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
+const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --budget 4 --gpu cuda:0";
 
 #[derive(Clone, Copy)]
 struct DriverFault {
