@@ -19,6 +19,7 @@ const RARE: &[(&str, &[&str])] = &[
     ("riftmesh_device_busy_seconds_total", &["device"]),
     ("riftmesh_device_padded_positions_total", &["device"]),
     ("riftmesh_device_positions_total", &["device"]),
+    ("riftmesh_device_trained_rows_total", &["device"]),
     ("riftmesh_games_total", &["configuration"]),
     ("riftmesh_gpu_busy_ratio", &["gpu", "model"]),
     ("riftmesh_gpu_memory_bytes", &["gpu", "model"]),
