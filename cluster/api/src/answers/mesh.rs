@@ -211,7 +211,7 @@ pub struct NodeReport {
     pub load: LoadReport,
 }
 
-/// What a GPU does for its node.
+/// The state of a GPU tells whether its node can run jobs on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GpuState {
@@ -254,7 +254,7 @@ pub struct DeviceReport {
     /// Its name on its node, such as `cuda:0`. Nodes of earlier releases report neither this nor what follows.
     #[serde(default)]
     pub name: String,
-    /// What it does.
+    /// The GPU's state, if the node reports one.
     #[serde(default)]
     pub state: Option<GpuState>,
     /// The positions that it has lately evaluated for self-play and matches.

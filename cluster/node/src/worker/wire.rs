@@ -79,7 +79,7 @@ impl ChildLine {
     }
 }
 
-/// What a GPU's driver says about it.
+/// A runner sends its GPU's identity to the node once the self-test has passed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GpuIdentity {

@@ -52,7 +52,7 @@ impl DeviceFault {
     }
 }
 
-/// What a GPU's driver says about it.
+/// The driver reports these properties of a GPU. They name it, and size a training's passes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GpuFacts {
     pub model: String,

@@ -85,7 +85,7 @@ impl SampledWindow {
             / rows as f64)
             .min(1.0);
         let excess = needed * bytes(&segments) as f64 / settings.sample_bytes_max as f64;
-        // Of several samples, two are in memory at once.
+        // The next sample is read during the steps, so each may take only half of the memory.
         let samples = if excess > 1.0 {
             (2.0 * excess).ceil()
         } else {

@@ -20,7 +20,7 @@ use self::hosts::HostList;
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
-/// What a node does after the self-tests of its GPUs.
+/// These rules decide how a node goes on after the self-tests of its GPUs.
 #[derive(Debug, Clone, Default)]
 pub struct GpuRules {
     /// The node does not start if fewer GPUs pass.
