@@ -130,14 +130,13 @@ pub fn prepare(options: &UpArgs) -> anyhow::Result<Prepared> {
         "--preset gpu gives its jobs to workers with a GPU; add --device cuda:0 or wgpu:0, or choose another preset"
     );
     let is_new_device = (saved.as_ref()).is_none_or(|saved| saved.device != layout.device);
-    if is_new_device && options.slots.is_none() && layout.workers == 1 {
-        match device {
-            // The worker raises its slots itself, once it knows which GPUs work.
-            Backend::Gpu(_) if layout.device == DeviceChoice::Auto => {}
-            Backend::Gpu(_) => layout.slots = layout.slots.max(JOBS_PER_GPU),
-            // These slots were chosen for a GPU.
-            Backend::Cpu if layout.slots == JOBS_PER_GPU => layout.slots = cores(),
-            Backend::Cpu => {}
+    if is_new_device && !layout.has_set_slots && layout.workers == 1 {
+        // With `auto`, the worker raises its slots itself, once it knows which GPUs work.
+        if device != Backend::Cpu && layout.device != DeviceChoice::Auto {
+            layout.slots = layout.slots.max(JOBS_PER_GPU);
+        } else if layout.slots == JOBS_PER_GPU {
+            // These slots were chosen for the earlier device.
+            layout.slots = cores();
         }
     }
     let first_networks = match &options.from {
@@ -420,6 +419,21 @@ mod tests {
         for (device, slots) in [("simulated", cores().max(6)), ("cpu", cores())] {
             given.device = Some(device.parse().unwrap());
             assert_eq!(prepare(&given).unwrap().layout.slots, slots, "{device}");
+        }
+    }
+
+    #[test]
+    fn slots_that_were_given_stay_when_the_device_changes() {
+        for slots in [1, cores(), JOBS_PER_GPU] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut given = options(dir.path(), port());
+            given.slots = Some(slots);
+            for device in ["cpu", "simulated", "cpu"] {
+                given.device = Some(device.parse().unwrap());
+                let layout = prepare(&given).unwrap().layout;
+                assert_eq!((layout.slots, layout.has_usual_slots()), (slots, false));
+                given.slots = None;
+            }
         }
     }
 
