@@ -28,8 +28,8 @@ use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::{ClusterAuthority, JoinToken};
 
 use super::run_values::{
-    AUTO, ApiArgs, FileArgs, LogEngineArg, choose_devices, parse_gpu, parse_label, parse_name,
-    parse_silence, parse_tolerance, parse_zone, read_token,
+    AUTO, ApiArgs, FileArgs, LogEngineArg, NONE, choose_devices, parse_gpu, parse_label,
+    parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
 use crate::cli::common::parsers::with_value_parsers;
@@ -121,8 +121,8 @@ pub struct RunArgs {
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
     #[arg(value_parser = SecretParser("--join"))]
     join: Option<SecretOrFile>,
-    /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: 0 on a voter; on a worker its cores, and
-    /// at least 6 per GPU
+    /// Jobs this node runs at once (a slot is a core); 0 runs none. Default: its cores, and at least 6 per GPU; 0 on
+    /// a voter without --gpu
     #[arg(long, value_parser = value_parser!(u16).range(..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
     /// Kinds of jobs this node runs
@@ -269,7 +269,8 @@ impl RunArgs {
             self.leave_when_idle.is_none() || (role == Role::Worker && self.files.store.is_none()),
             "--leave-when-idle is for rentals: the cluster needs its voters and stores also when they have no job"
         );
-        let usual = if role == Role::Worker { cores() } else { 0 };
+        let runs_jobs = role == Role::Worker || self.gpu.iter().any(|name| name != NONE);
+        let usual = if runs_jobs { cores() } else { 0 };
         let slots = self.slots.unwrap_or(usual);
         if slots > 0 {
             check_job_folder(&self.dir)?;

@@ -45,6 +45,15 @@ fn pause_tolerance_is_bounded() {
     }
 }
 
+#[test]
+fn a_voter_runs_jobs_if_it_is_given_a_gpu() {
+    let slots = |options: &str| run(&format!("--credential file {options}")).unwrap().slots;
+    assert_eq!(slots("--gpu simulated"), cores());
+    for options in ["", "--gpu none", "--gpu simulated --slots 0"] {
+        assert_eq!(slots(options), 0, "{options}");
+    }
+}
+
 /// Otherwise the node would claim jobs that it cannot run.
 #[test]
 #[cfg_attr(feature = "cuda", ignore = "needs a build without CUDA")]

@@ -170,8 +170,7 @@ impl FileArgs {
 }
 
 const SIMULATED: &str = "simulated";
-const NONE: &str = "none";
-
+pub const NONE: &str = "none";
 pub const AUTO: &str = "auto";
 
 pub fn parse_gpu(text: &str) -> Result<String, String> {
