@@ -23,12 +23,16 @@ pub fn name(gpu: &DeviceReport) -> String {
 }
 
 pub fn table<'a>(gpus: &[ListedGpu<'a>]) -> Table<ListedGpu<'a>> {
+    // A node of an earlier release reports neither a state nor rates.
+    let rate = |gpu: &DeviceReport, rate: u32| or_dash(gpu.state.and(Some(rate)));
     Table::of(gpus.iter().copied())
         .whole("NODE", |(member, _)| &member.name)
         .whole("GPU", |(_, gpu)| name(gpu))
         .whole("STATE", |(_, gpu)| or_dash(gpu.state))
-        .whole("POSITIONS/S", |(_, gpu)| gpu.positions_per_second)
-        .whole("ROWS/S", |(_, gpu)| gpu.rows_per_second)
+        .whole("POSITIONS/S", |(_, gpu)| {
+            rate(gpu, gpu.positions_per_second)
+        })
+        .whole("ROWS/S", |(_, gpu)| rate(gpu, gpu.rows_per_second))
         .cut("MODEL", |(_, gpu)| or_dash(non_empty(&gpu.model)))
 }
 
@@ -37,10 +41,8 @@ pub fn table<'a>(gpus: &[ListedGpu<'a>]) -> Table<ListedGpu<'a>> {
 pub fn status_lines(members: &[MemberAnswer], most: usize, room: Option<usize>) -> Vec<String> {
     let mut gpus = gpus_of(members);
     gpus.sort_by_key(|(_, gpu)| {
-        (
-            gpu.state == Some(GpuState::Working),
-            gpu.rows_per_second == 0,
-        )
+        let is_troubled = matches!(gpu.state, Some(GpuState::Failed | GpuState::Resting));
+        (!is_troubled, gpu.rows_per_second == 0)
     });
     let mut lines = Vec::new();
     if gpus.len() > most {
@@ -85,15 +87,15 @@ mod tests {
 
     #[test]
     fn a_short_list_has_the_gpus_in_trouble_and_the_trainer() {
-        use GpuState::{Resting, Working};
+        use GpuState::{Idle, Resting, Working};
         let members = [
-            member("a", "up", &[(Working, 0), (Working, 90_000), (Resting, 0)]),
+            member("a", "up", &[(Idle, 0), (Working, 90_000), (Resting, 0)]),
             member("gone", "down", &[(Working, 0)]),
         ];
         let lines = status_lines(&members, 2, Some(80));
         let lines = lines.iter().map(|it| joined(it.split_whitespace(), " "));
         let expected = [
-            "3 GPUs: 1 resting, 2 working; --all lists each",
+            "3 GPUs: 1 idle, 1 resting, 1 working; --all lists each",
             "NODE GPU STATE POSITIONS/S ROWS/S MODEL",
             "a cuda:2 resting 0 0 NVIDIA L4",
             "a cuda:1 working 0 90000 NVIDIA L4",
@@ -101,5 +103,12 @@ mod tests {
         assert_eq!(Vec::from_iter(lines), expected);
         assert_eq!(status_lines(&members, 3, None).len(), 4);
         assert!(status_lines(&members[1..], 3, None).is_empty());
+    }
+
+    #[test]
+    fn the_gpu_of_an_earlier_release_has_no_rates() {
+        let (member, gpu) = (MemberAnswer::default(), DeviceReport::default());
+        let lines = table(&[(&member, &gpu)]).lines_within(None);
+        assert_eq!(joined(lines[1].split_whitespace(), " "), "0 - - - -");
     }
 }

@@ -125,13 +125,17 @@ fn percent(value: u8) -> String {
 
 /// Returns a line about the GPU's work, and one with what its driver reports.
 fn gpu(device: &DeviceReport) -> Vec<String> {
-    let (name, state) = (gpus::name(device), or_unknown(device.state));
-    if device.state == Some(GpuState::Failed) {
-        return vec![format!(
-            "{name} failed its self-test; `riftmesh node logs` says why"
-        )];
-    }
+    let name = gpus::name(device);
     let (positions, rows) = (device.positions_per_second, device.rows_per_second);
+    let work = match device.state {
+        Some(GpuState::Failed) => {
+            return vec![format!(
+                "{name} failed its self-test; `riftmesh node logs` says why"
+            )];
+        }
+        Some(state) => format!("{name} {state}, {positions} positions/s, {rows} rows/s"),
+        None => name,
+    };
     let (used, whole) = (device.memory_used_mib, device.memory_mib);
     let hardware = [
         non_empty(&device.model),
@@ -142,10 +146,7 @@ fn gpu(device: &DeviceReport) -> Vec<String> {
         }),
         (device.busy_percent).map(|busy| format!("busy {}", percent(busy))),
     ];
-    vec![
-        format!("{name} {state}, {positions} positions/s, {rows} rows/s"),
-        joined(hardware.into_iter().flatten(), ", "),
-    ]
+    vec![work, joined(hardware.into_iter().flatten(), ", ")]
 }
 
 #[derive(Debug, Clone, Args)]

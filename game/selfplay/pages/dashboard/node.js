@@ -32,8 +32,7 @@ function nodeFields(member) {
       meter(`${report.load.cpu_percent}% of ${counted(report.load.cores, "core")}`, report.load.cpu_percent, 100),
     Memory: report && memoryMeter(report.load),
     GPUs: report?.devices.flatMap((gpu) => [
-      html("div", {}, joined(gpu.name, gpu.model, gpu.driver && `driver ${gpu.driver}`)),
-      html("div", {}, gpuWork(gpu)),
+      html("div", {}, joined(gpu.name, gpu.model, gpu.driver && `driver ${gpu.driver}`, gpuWork(gpu))),
       gpu.busy_percent !== null && meter(`${gpu.busy_percent}% busy`, gpu.busy_percent, 100),
       gpu.memory_used_mib > 0 && memoryMeter(gpu),
     ]),
