@@ -44,6 +44,8 @@ fn has_room(kind: JobKind, jobs: &[BoundJob], ended: &[BoundJob]) -> bool {
         }
         // Two trainings would not be faster than one after the other, and might not fit the memory.
         JobKind::Train => same.count() == 0,
+        // A match that no other GPU has claimed begins between two such trainings.
+        JobKind::Evaluate if jobs.iter().any(keeps_gpu) => false,
         // More would take the slot of the next training, which waits for this machine.
         JobKind::Evaluate => same.count() < usize::from(MATCHES_PER_GPU),
     }
@@ -86,6 +88,8 @@ mod tests {
         let priority = PRIORITY_OWN_GPU;
         let keeper = training.map(|job| BoundJob { priority, ..job });
         assert!(!has_room(JobKind::Selfplay, &keeper, &[]));
+        assert!(!has_room(JobKind::Evaluate, &keeper, &[]));
+        assert!(has_room(JobKind::Evaluate, &[], &keeper));
         assert!(
             !has_room(JobKind::Selfplay, &[], &keeper) && has_room(JobKind::Train, &[], &keeper)
         );

@@ -42,7 +42,7 @@ impl Default for GpuSharing {
 #[derive(Debug)]
 pub struct WorkerDevices {
     states: Mutex<Vec<DeviceState>>,
-    pub(super) sharing: GpuSharing,
+    sharing: GpuSharing,
 }
 
 #[derive(Debug, Default)]
@@ -184,6 +184,8 @@ impl WorkerDevices {
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind, now));
+            // A claim can bring more jobs than there is room for, and the loop waits for its training most.
+            let is_training = (state.jobs.values()).any(|job| job.kind == Some(JobKind::Train));
             let cooling = state.cooldown_reason(now).is_some();
             let has_it = state.jobs.contains_key(&token);
             let is_closed = match is_planned {
@@ -198,6 +200,7 @@ impl WorkerDevices {
                 !takes_jobs(state),
                 is_closed,
                 is_full,
+                is_full && is_training,
                 Reverse(trained.map(|(_, at)| *at)),
                 is_taken,
                 same,
@@ -502,6 +505,28 @@ mod tests {
         let name = first.name.clone();
         drop((games, first));
         assert_eq!(bind(3, JobKind::Train).name, name);
+    }
+
+    #[test]
+    fn games_join_others_rather_than_take_an_idle_gpu_that_is_kept_for_training() {
+        let devices = Arc::into_inner(two()).unwrap().shared_by(GpuSharing {
+            jobs: 3,
+            has_room: |kind, _, ended| kind != JobKind::Selfplay || ended.is_empty(),
+        });
+        let devices = Arc::new(devices);
+        let bind = |token, kind| planned(&devices, token, kind);
+        let (training, games) = (bind(1, JobKind::Train), bind(2, JobKind::Selfplay));
+        drop(training);
+        assert_eq!(bind(3, JobKind::Selfplay).name, games.name);
+    }
+
+    #[test]
+    fn games_for_which_no_gpu_has_room_avoid_the_training() {
+        let devices = two();
+        let bind = |token, kind| planned(&devices, token, kind);
+        let _games = [1, 2].map(|token| bind(token, JobKind::Selfplay));
+        let (training, _match) = (bind(3, JobKind::Train), bind(4, JobKind::Evaluate));
+        assert_ne!(bind(5, JobKind::Selfplay).name, training.name);
     }
 
     #[test]

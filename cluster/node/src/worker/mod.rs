@@ -188,10 +188,8 @@ impl WorkerAgent {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
         let gpus = usize::from(config.cuda) * config.devices.jobs().len();
-        // Only jobs that reserve memory share a GPU. If its size is unknown, each planned job reserves one MiB.
-        let least_mib = gpus as u32 * u32::from(config.devices.sharing.jobs);
         let mut given = Offer {
-            gpu_memory_mib: config.gpu_memory_mib.max(least_mib),
+            gpu_memory_mib: config.gpu_memory_mib,
             labels: config.labels.iter().cloned().collect(),
             ..Offer::plain(config.slots, config.cuda)
         };
