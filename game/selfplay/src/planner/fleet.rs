@@ -134,7 +134,10 @@ impl Fleet {
                 return None;
             }
             let record = state.node_record(node);
-            let is_failing = record.is_some_and(|record| !record.consecutive_faults.is_empty());
+            let has_faults = record.is_some_and(|record| !record.consecutive_faults.is_empty());
+            // A worker rests the GPU that has failed, so its jobs run on the others.
+            let has_working_gpu = session.record.gpus() > 1 && !session.jobs.is_empty();
+            let is_failing = has_faults && !has_working_gpu;
             let label = node_label(node);
             let own = trainings
                 .iter()

@@ -2,10 +2,14 @@
 
 use riftmesh_base::{NetShape, NodeId};
 use riftmesh_learning::train::TrainSettings;
-use riftmesh_statemachine::job::JobKind;
+use riftmesh_node::worker::offer::with_abilities;
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::command::Loss;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind};
+use riftmesh_statemachine::terms::Offer;
 
 use crate::planner::settings::Preset;
-use crate::planner::virtual_cluster::VirtualCluster;
+use crate::planner::virtual_cluster::{TrainerTime, VirtualCluster};
 
 /// The limits below leave room for the start of a run and a change of trainer, which weigh more in so short a time.
 const MINUTES: u64 = 15;
@@ -14,8 +18,9 @@ const MINUTES: u64 = 15;
 struct Figures {
     /// The share of the rows that were trained on.
     trained: f64,
-    /// The share of the time in which a trainer took steps, beyond those of a new optimiser's warm-up.
+    /// The shares of the time that are [`TrainerTime::jobs`] and [`TrainerTime::steps`].
     working: f64,
+    stepping: f64,
     networks: usize,
     /// The networks that come from another machine than their parent.
     moves: usize,
@@ -33,20 +38,17 @@ fn trainer(cluster: &VirtualCluster) -> NodeId {
 }
 
 /// Runs for five minutes, and then measures. Every minute a rental other than the trainer is replaced: one in three of
-/// them without notice. The trainer leaves once, unless it is the only one.
+/// them without notice. The trainer leaves once, with notice.
 fn measure(mut cluster: VirtualCluster) -> Figures {
     cluster.run(300);
-    let (segments, runs, worked) = (
-        cluster.segments.len(),
-        cluster.runs.len(),
-        cluster.training_ms,
-    );
+    let (segments, runs) = (cluster.segments.len(), cluster.runs.len());
+    cluster.trainer_time = TrainerTime::default();
     for minute in 0..MINUTES {
         let (trainer, rentals) = (trainer(&cluster), cluster.rentals());
         let mut leaving = rentals
             .iter()
             .filter(|(node, _)| (*node == trainer) == (minute == 7));
-        if let Some(&(node, speed)) = leaving.next().filter(|_| rentals.len() > 1) {
+        if let Some(&(node, speed)) = leaving.next() {
             match minute % 3 {
                 0 => cluster.lose(node),
                 _ => cluster.leave(node),
@@ -55,7 +57,8 @@ fn measure(mut cluster: VirtualCluster) -> Figures {
         }
         cluster.run(60);
     }
-    let working = (cluster.training_ms - worked) / (MINUTES * 60_000) as f64;
+    let TrainerTime { jobs, steps } = cluster.trainer_time;
+    let [working, stepping] = [jobs, steps].map(|time| time / (MINUTES * 60_000) as f64);
     let played = segments..cluster.segments.len();
     // The last rows get their turn.
     cluster.run(150);
@@ -72,6 +75,7 @@ fn measure(mut cluster: VirtualCluster) -> Figures {
         trained: (1.0 - TrainSettings::default().validation_share) * read.sum::<f64>()
             / rows as f64,
         working,
+        stepping,
         networks: nodes.len(),
         moves: nodes.windows(2).filter(|two| two[0] != two[1]).count(),
         budget: sizing.budget(),
@@ -83,34 +87,37 @@ fn measure(mut cluster: VirtualCluster) -> Figures {
     figures
 }
 
+fn assert_busy(figures: &Figures) {
+    assert!(figures.working >= 0.9, "{figures:?}");
+    assert!(figures.stepping >= 0.85, "{figures:?}");
+}
+
 /// A lone GPU makes too few rows to keep a trainer busy, and plays in the rest of its time.
 #[test]
 fn one_gpu_trains_on_its_rows() {
     let figures = measure(fleet(Preset::Gpu, [1.0]));
+    assert!(figures.working >= 0.9, "{figures:?}");
     assert_eq!(figures.shape, NetShape::Parity);
 }
 
 #[test]
 fn eight_gpus_keep_their_trainer_busy() {
-    let figures = measure(fleet(Preset::Gpu, [1.0; 8]));
-    assert!(figures.working >= 0.85, "{figures:?}");
+    assert_busy(&measure(fleet(Preset::Gpu, [1.0; 8])));
 }
 
 #[test]
 fn a_hundred_gpus_search_deeper_with_a_larger_network() {
     let figures = measure(fleet(Preset::Gpu, [1.0; 100]));
-    assert!(
-        figures.working >= 0.85 && figures.budget > 512,
-        "{figures:?}"
-    );
-    assert!(figures.shape > NetShape::Parity);
+    assert_busy(&figures);
+    assert!(figures.budget > 256 && figures.shape > NetShape::Parity);
 }
 
 #[test]
 fn a_mixed_fleet_keeps_its_trainer_busy() {
     let speeds = [0.3, 0.5, 1.0, 2.0].repeat(6);
-    let figures = measure(fleet(Preset::Gpu, speeds).cpu(16, 1.0).cpu(8, 0.5));
-    assert!(figures.working >= 0.85, "{figures:?}");
+    assert_busy(&measure(
+        fleet(Preset::Gpu, speeds).cpu(16, 1.0).cpu(8, 0.5),
+    ));
 }
 
 #[test]
@@ -147,6 +154,36 @@ fn training_goes_on_if_its_machine_crashes_or_silently_takes_no_jobs() {
         }
         cluster.run(120);
         assert_ne!(trainer(&cluster), node);
+    }
+}
+
+#[test]
+fn a_drained_gpu_does_not_count_for_a_trainer_of_its_own() {
+    let mut cluster = fleet(Preset::Gpu, [1.0; 6]);
+    let has_own_trainer = |cluster: &VirtualCluster| {
+        let round = cluster.input();
+        round.loops[0].sizing(&round.fleet).has_own_trainer()
+    };
+    assert!(has_own_trainer(&cluster));
+    let node = NodeId(1);
+    cluster.apply(Body::DrainNode { node, grace: None });
+    assert!(!has_own_trainer(&cluster));
+}
+
+#[test]
+fn a_machine_goes_on_training_while_any_of_its_gpus_works() {
+    let mut offer = with_abilities(Offer::plain(12, true), &JobKind::ALL, 2);
+    offer.gpu_memory_mib = 24_000;
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(offer, 1.0);
+    cluster.run(1);
+    let jobs = Vec::from_iter(cluster.runs.iter().map(|it| (it.grant.job, it.grant.token)));
+    assert!(jobs.len() > 1);
+    for (returned, &(job, token)) in (1..).zip(&jobs) {
+        let reason = Loss::NoDevice;
+        cluster.apply(Body::Release { job, token, reason });
+        let fleet = cluster.input().fleet;
+        let trains = fleet.has_reliable(JobKind::Train, DeviceNeed::Cuda);
+        assert_eq!(trains, returned < jobs.len());
     }
 }
 

@@ -195,10 +195,9 @@ fn the_loops_share_of_a_gpu_suits_every_worker() {
     cluster.run(1);
     assert_eq!(reserved_on(&cluster, 1), [4_000; 4]);
     cluster.lose(NodeId(1));
-    // This GPU's memory is unknown.
-    cluster = cluster.offering(gpu_offer(8, 0), 5.0);
+    cluster = cluster.offering(gpu_offer(8, 1_800), 5.0);
     cluster.run(5);
-    assert_eq!(reserved_on(&cluster, 2), [1; 4]);
+    assert_eq!(reserved_on(&cluster, 2), [300; 4]);
     assert_eq!(cluster.state.stranded(), None);
 }
 
@@ -231,7 +230,7 @@ fn jobs_that_are_planned_during_a_drain_share_the_gpu_afterwards() {
 /// Without a waiting job, another configuration would get the next turn whatever its weight.
 #[test]
 fn a_job_waits_while_a_gpu_plays_as_many_as_it_can() {
-    let offer = gpu_offer(3, 0);
+    let offer = gpu_offer(3, 24_000);
     let mut cluster = VirtualCluster::new("hex8_2p").offering(offer, 5.0);
     cluster.run(2);
     let jobs = [JobPhase::Leased, JobPhase::Ready].map(|phase| cluster.state.jobs_in(phase));
@@ -240,7 +239,7 @@ fn a_job_waits_while_a_gpu_plays_as_many_as_it_can() {
 
 #[test]
 fn a_slow_job_on_a_gpu_shrinks_no_other() {
-    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 0), 0.5);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 24_000), 0.5);
     cluster.run(200);
     let jobs = cluster.of_kind(JobKind::Selfplay);
     assert!(jobs.len() > 4, "{jobs:?}");

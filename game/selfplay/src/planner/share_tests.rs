@@ -64,7 +64,7 @@ fn twelve_configurations_get_equal_time_and_all_train() {
 
 #[test]
 fn a_gpu_is_shared_too_and_apart_from_the_cpus() {
-    let offer = gpu_offer(3, 0);
+    let offer = gpu_offer(3, 24_000);
     for configurations in UNEQUAL {
         for workers in [&[][..], &[2]] {
             let mut cluster = cpus(configurations, workers).offering(offer.clone(), 5.0);

@@ -135,11 +135,20 @@ pub fn network(hash: BlobHash, parent: Option<BlobHash>) -> ModelRecord {
     }
 }
 
-/// Returns the offer of a worker with one GPU, as a node makes it. A memory of zero is unknown.
+/// Returns the offer of a worker with one GPU, as a node makes it.
 pub fn gpu_offer(slots: u16, memory_mib: u32) -> Offer {
     let mut offer = with_abilities(Offer::plain(slots, true), &JobKind::ALL, 1);
-    offer.gpu_memory_mib = memory_mib.max(JOBS_PER_GPU.into());
+    offer.gpu_memory_mib = memory_mib;
     offer
+}
+
+/// The milliseconds of the GPU that has the latest training.
+#[derive(Debug, Default)]
+pub struct TrainerTime {
+    /// It has run any job, which includes the start and the end of a training.
+    pub jobs: f64,
+    /// It has computed a training's steps, beyond those of a new optimiser's warm-up.
+    pub steps: f64,
 }
 
 /// Workers are the nodes 1, 2, ... in the order in which they are added.
@@ -154,8 +163,7 @@ pub struct VirtualCluster {
     pub resting: Option<NodeId>,
     pub small_board: Costs,
     pub segments: Vec<VirtualSegment>,
-    /// The time for which trainings have taken steps, alone on their device or not.
-    pub training_ms: f64,
+    pub trainer_time: TrainerTime,
     now: Millis,
     speeds: Vec<f64>,
     pub gpus: BTreeMap<NodeId, VirtualGpu>,
@@ -182,7 +190,7 @@ impl VirtualCluster {
             resting: None,
             small_board: Costs::SMALL_BOARD,
             segments: Vec::new(),
-            training_ms: 0.0,
+            trainer_time: TrainerTime::default(),
             speeds: Vec::new(),
             gpus: BTreeMap::new(),
         };
@@ -341,15 +349,21 @@ impl VirtualCluster {
         for run in computing.filter(|run| self.gpus.contains_key(&run.node)) {
             *sharing.entry(run.node).or_default() += 1.0;
         }
+        let mut trainings = self.runs.iter().rev();
+        if let Some(last) = trainings.find(|run| run.grant.spec.kind == JobKind::Train) {
+            let has_job = last.output.is_some() || sharing.contains_key(&last.node);
+            self.trainer_time.jobs += step * f64::from(has_job);
+        }
         for run in self.runs.iter_mut().filter(|run| run.output.is_some()) {
             run.worked += STEP;
             if !run.computes() {
                 run.overhead -= step;
                 continue;
             }
-            run.done += step / sharing.get(&run.node).unwrap_or(&1.0);
+            let own = step / sharing.get(&run.node).unwrap_or(&1.0);
+            run.done += own;
             if run.grant.spec.kind == JobKind::Train {
-                self.training_ms += step;
+                self.trainer_time.steps += own;
                 if let Some(gpu) = self.gpus.get_mut(&run.node) {
                     gpu.download_ahead(&self.segments, step);
                 }
