@@ -229,7 +229,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A node takes no jobs for a while after faults.
+          summary: A node, or one of its GPUs, takes no jobs for a while after faults.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshNodeFailing

@@ -126,7 +126,7 @@ problem_codes! {
     QueueGrowing = "queue-growing", Warning;
     /// A GPU is idle while built-in jobs wait.
     GpuIdle = "gpu-idle", Warning;
-    /// A node takes no jobs for a while after faults.
+    /// A node, or one of its GPUs, takes no jobs for a while after faults.
     NodeCooldown = "node-cooldown", Warning;
     /// A node fails jobs that others complete, and is not drained.
     NodeFailing = "node-failing", Warning;

@@ -51,8 +51,10 @@ pub struct VoterObservations {
 pub struct GossipFacts {
     /// `None` if gossip does not know the node.
     pub state: Option<NodeState>,
-    /// The node's own reason for taking no jobs.
+    /// The node's own reason for resting some or all of its devices.
     pub cooldown: Option<String>,
+    /// True if one of its GPUs neither rests nor has failed.
+    pub has_ready_gpu: bool,
     pub gpu_percent: Option<u8>,
 }
 
@@ -99,7 +101,7 @@ impl NodeFacts {
     pub fn takes_jobs(&self) -> bool {
         let is_gone = self.gossip.state.is_some_and(gossip::is_gone);
         let waits = self.cooldown.as_ref().is_some_and(|it| it.left > Millis(0));
-        let in_cooldown = waits || self.gossip.cooldown.is_some();
+        let in_cooldown = waits || (self.gossip.cooldown.is_some() && !self.gossip.has_ready_gpu);
         self.session.is_some() && !is_gone && !self.draining && !in_cooldown
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
+use riftmesh_api::answers::GpuState;
 use riftmesh_api::problem::{ProblemEntry, SilenceEntry};
 use riftmesh_base::NodeId;
 use riftmesh_base::mutex::Mutex;
@@ -172,6 +173,8 @@ impl HealthMonitor {
             let facts = GossipFacts {
                 state: Some(member.state),
                 cooldown: body.and_then(|body| body.cooldown_reason.clone()),
+                has_ready_gpu: (devices.clone())
+                    .any(|it| matches!(it.state, Some(GpuState::Working | GpuState::Idle))),
                 gpu_percent: devices.filter_map(|device| device.busy_percent).max(),
             };
             (member.node, facts)

@@ -232,6 +232,7 @@ impl NodeRules<'_> {
             return None;
         }
         let what = match (&self.node.gossip.cooldown, &self.node.cooldown) {
+            (Some(why), _) if self.node.gossip.has_ready_gpu => format!("rests a GPU: {why}"),
             (Some(why), _) => format!("takes no jobs: {why}"),
             (None, Some(trial)) if trial.left == Millis(0) => {
                 format!("gets one job at a time: {}", trial.reason)

@@ -73,6 +73,17 @@ fn a_worker_that_is_too_old_for_jobs_offers_no_slot_and_no_idle_gpu() {
     }
 }
 
+#[test]
+fn a_worker_takes_jobs_while_one_of_its_gpus_rests() {
+    let mut world = HealthWorld::new(1);
+    let gossip = &mut world.node(11).gossip;
+    (gossip.cooldown, gossip.has_ready_gpu) = (Some("cuda:1: lost".to_owned()), true);
+    world.run(5);
+    let summary = world.problem(Code::NodeCooldown).unwrap().summary.clone();
+    assert!(summary.ends_with("rests a GPU: cuda:1: lost"), "{summary}");
+    assert!(world.problem(Code::NoWorkers).is_none());
+}
+
 fn drained(world: &HealthWorld) -> Vec<u64> {
     let is_drained = |n: &u64| drain_reason(&world.state, NodeId(*n)).is_some();
     world.nodes.keys().copied().filter(is_drained).collect()
