@@ -341,8 +341,11 @@ impl State {
             && self.has_level_10()
             && self.nodes.sessions.values().any(has_several_gpus);
         let record = self.attempts.nodes.entry(node).or_default();
-        record.consecutive_faults.retain(|known| *known != job);
-        record.consecutive_faults.push(job);
+        // All the jobs that such a GPU returns count as one fault.
+        if !rests_one_gpu || record.consecutive_faults.is_empty() {
+            record.consecutive_faults.retain(|known| *known != job);
+            record.consecutive_faults.push(job);
+        }
         if record.consecutive_faults.len() > FAULTS_BEFORE_COOLDOWN {
             record.consecutive_faults.remove(0);
         }

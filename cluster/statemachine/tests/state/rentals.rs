@@ -235,10 +235,24 @@ fn the_faults_of_one_gpu_do_not_rest_a_machine_that_has_others() {
             jobs_max: 6,
             ahead: Default::default(),
         };
-        for granted in cluster.reply(None, claim).granted().unwrap() {
+        let claimed = cluster.reply(None, claim).granted().unwrap();
+        let (culprit, others) = claimed.split_first().unwrap();
+        for granted in others {
             let (job, token, reason) = (granted.grant.job, granted.grant.token, Loss::NoDevice);
             cluster.reply(None, Body::Release { job, token, reason });
         }
+        // A lack of memory fails one of the GPU's jobs.
+        let (job, token) = (culprit.grant.job, culprit.grant.token);
+        let error = "out of memory".to_owned();
+        cluster.reply(
+            None,
+            Body::Fail {
+                job,
+                token,
+                error,
+                retry: true,
+            },
+        );
         assert_eq!(cluster.0.node_cooldown(node).is_some(), rests);
         // The planner reads them, to move the training away if no GPU there works.
         let faults = &cluster.0.node_record(node).unwrap().consecutive_faults;
