@@ -184,7 +184,7 @@ impl WorkerDevices {
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !self.has_room(state, kind, now));
-            // A claim can bring more jobs than there is room for, and the loop waits for its training most.
+            // The room may be gone when a claim is answered. The job should then not slow down a training.
             let is_training = (state.jobs.values()).any(|job| job.kind == Some(JobKind::Train));
             let cooling = state.cooldown_reason(now).is_some();
             let has_it = state.jobs.contains_key(&token);

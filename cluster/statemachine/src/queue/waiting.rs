@@ -64,6 +64,20 @@ impl State {
         Some(UnschedulableJobs { jobs, first })
     }
 
+    /// Returns each node that is the only one to suit a ready job of this kind, apart from those of the learning loop.
+    pub fn sole_workers(&self, kind: JobKind) -> impl Iterator<Item = NodeId> {
+        let classes = self.queue.ready_classes().map(|(class, _)| class);
+        let wanted = classes.filter(move |class| {
+            class.kind == Some(kind) && class.configuration_account().is_none()
+        });
+        wanted.filter_map(|class| {
+            let sessions = self.nodes.sessions.values();
+            let mut suited = sessions.filter(|session| class.suits(session, &JobKind::ALL));
+            let first = suited.next()?;
+            suited.next().is_none().then_some(first.record.node)
+        })
+    }
+
     /// Returns the first job that a claim by this worker would be granted.
     pub fn work_for_idle(&self, worker: &IdleWorker) -> Option<&StoredJob> {
         let job = self.work_for(worker.node, &worker.kinds)?;

@@ -119,6 +119,8 @@ pub struct Fleet {
     /// A round reads these for each self-play job, and there are as many of those as slots.
     totals: BTreeMap<JobKind, FleetTotals>,
     pub has_recipes: bool,
+    /// The labels of the nodes for which a person's self-play waits, because no other suits it.
+    pub awaited: BTreeSet<String>,
 }
 
 impl Fleet {
@@ -135,19 +137,20 @@ impl Fleet {
             }
             let record = state.node_record(node);
             let has_faults = record.is_some_and(|record| !record.consecutive_faults.is_empty());
-            // A worker rests the GPU that has failed, so its jobs run on the others.
-            let has_working_gpu = session.record.gpus() > 1 && !session.jobs.is_empty();
+            let own_jobs = session.jobs.iter().filter(|job| planned.contains(job));
+            let own_jobs = own_jobs.count() as u32;
+            // A worker rests the GPU that has failed, so the loop's jobs run on the others.
+            let has_working_gpu = session.record.gpus() > 1 && own_jobs > 0;
             let is_failing = has_faults && !has_working_gpu;
             let label = node_label(node);
             let own = trainings
                 .iter()
                 .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
             let is_present = !row.node.draining && !gone.contains(&node);
-            let own_jobs = session.jobs.iter().filter(|job| planned.contains(job));
             Some(FleetWorker {
                 is_reliable: is_present && !is_failing,
                 gets_jobs: is_present && state.node_cooldown(node).is_none(),
-                taken_slots: u32::from(session.slots_used).saturating_sub(own_jobs.count() as u32),
+                taken_slots: u32::from(session.slots_used).saturating_sub(own_jobs),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -159,6 +162,7 @@ impl Fleet {
             workers,
             totals: totals.into(),
             has_recipes: state.has_level_10(),
+            awaited: BTreeSet::from_iter(state.sole_workers(JobKind::Selfplay).map(node_label)),
         }
     }
 

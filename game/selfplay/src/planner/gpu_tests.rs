@@ -6,8 +6,10 @@ use riftmesh_node::worker::offer::with_abilities;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
+use riftmesh_statemachine::roster::abilities::node_label;
 use riftmesh_statemachine::terms::Offer;
 
+use super::tests::submit_long_games;
 use crate::planner::settings::Preset;
 use crate::planner::virtual_cluster::{TrainerTime, VirtualCluster};
 
@@ -171,12 +173,26 @@ fn a_drained_gpu_does_not_count_for_a_trainer_of_its_own() {
 }
 
 #[test]
+fn a_persons_games_run_on_the_trainers_gpu_if_no_other_suits_them() {
+    let mut cluster = fleet(Preset::Gpu, [1.0; 8]);
+    cluster.run(240);
+    let labels = vec![node_label(trainer(&cluster))];
+    submit_long_games(&mut cluster, 1_000, labels);
+    cluster.run(60);
+    let games = cluster.of_kind(JobKind::Selfplay);
+    assert!(games.iter().any(|run| run.grant.spec.priority == 255));
+}
+
+#[test]
 fn a_machine_goes_on_training_while_any_of_its_gpus_works() {
     let mut offer = with_abilities(Offer::plain(12, true), &JobKind::ALL, 2);
     offer.gpu_memory_mib = 24_000;
     let mut cluster = VirtualCluster::new("hex8_2p").offering(offer, 1.0);
+    // A person's job may go on for hours after the GPUs have failed.
+    submit_long_games(&mut cluster, 1_000, Vec::new());
     cluster.run(1);
-    let jobs = Vec::from_iter(cluster.runs.iter().map(|it| (it.grant.job, it.grant.token)));
+    let planned = cluster.runs[1..].iter();
+    let jobs = Vec::from_iter(planned.map(|it| (it.grant.job, it.grant.token)));
     assert!(jobs.len() > 1);
     for (returned, &(job, token)) in (1..).zip(&jobs) {
         let reason = Loss::NoDevice;

@@ -220,17 +220,19 @@ fn place(
     let device = sizing.device(job.spec.kind);
     job.spec.needs.device = device;
     if job.spec.kind == JobKind::Train {
-        if sizing.has_own_trainer() {
-            job.spec.priority = PRIORITY_OWN_GPU;
-        }
         let trained = with_origins(&copy.models).filter(|(_, it)| *it != NetworkOrigin::Foreign);
         let kept = trained.last().map(|(model, _)| model.record.holder);
         // Below level 10, a tied training could not move.
         let kept = kept.filter(|_| copy.has_level_10);
         // With a GPU of its own it plays no games, by which it could be compared with the others.
         let is_settled = sizing.has_own_trainer() && copy.models.len() >= NETWORKS_TO_SETTLE;
-        job.labels
-            .extend(fleet.reserve_trainer(device, kept, is_settled));
+        let trainer = fleet.reserve_trainer(device, kept, is_settled);
+        // A GPU that is kept for the trainer claims nobody's self-play.
+        let is_awaited = (trainer.as_ref()).is_some_and(|node| fleet.awaited.contains(node));
+        if sizing.has_own_trainer() && !is_awaited {
+            job.spec.priority = PRIORITY_OWN_GPU;
+        }
+        job.labels.extend(trainer);
     }
     job
 }

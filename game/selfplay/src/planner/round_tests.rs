@@ -154,6 +154,15 @@ fn reserved_on(cluster: &VirtualCluster, node: u64) -> Vec<u32> {
 fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
     let mut cluster = VirtualCluster::new("hex8_2p").offering(gpu_offer(8, 24_000), 5.0);
     cluster.run(1);
+    submit_long_games(&mut cluster, gpu_memory_mib, Vec::new());
+    cluster.run(120);
+    // A job may have ended in the last step.
+    cluster.claim();
+    reserved_on(&cluster, 1)
+}
+
+/// Submits a person's self-play of the highest priority, which needs a GPU.
+pub fn submit_long_games(cluster: &mut VirtualCluster, gpu_memory_mib: u32, labels: Vec<String>) {
     let payload = r#"{"do":"selfplay","seed":7,"games":1000000,"simulations":4,"shape":"tiny"}"#;
     let spec = JobSpec {
         priority: 255,
@@ -165,6 +174,7 @@ fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
     };
     let terms = Terms {
         gpu_memory_mib,
+        labels,
         ..Terms::default()
     };
     cluster.apply(Body::Submit(Submission {
@@ -176,10 +186,6 @@ fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
         yielding: false,
         ordered_at: None,
     }));
-    cluster.run(120);
-    // A job may have ended in the last step.
-    cluster.claim();
-    reserved_on(&cluster, 1)
 }
 
 #[test]
