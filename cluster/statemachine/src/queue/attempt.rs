@@ -342,10 +342,11 @@ impl State {
             && self.nodes.sessions.values().any(has_several_gpus);
         let record = self.attempts.nodes.entry(node).or_default();
         // All the jobs that such a GPU returns count as one fault.
-        if !rests_one_gpu || record.consecutive_faults.is_empty() {
-            record.consecutive_faults.retain(|known| *known != job);
-            record.consecutive_faults.push(job);
+        if rests_one_gpu {
+            record.consecutive_faults.pop();
         }
+        record.consecutive_faults.retain(|known| *known != job);
+        record.consecutive_faults.push(job);
         if record.consecutive_faults.len() > FAULTS_BEFORE_COOLDOWN {
             record.consecutive_faults.remove(0);
         }

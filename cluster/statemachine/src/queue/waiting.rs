@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
+use crate::cluster::roster::SessionRecord;
 use crate::command::Body;
 use crate::queue::job::class::Class;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
@@ -64,17 +65,17 @@ impl State {
         Some(UnschedulableJobs { jobs, first })
     }
 
-    /// Returns each node that is the only one to suit a ready job of this kind, apart from those of the learning loop.
-    pub fn sole_workers(&self, kind: JobKind) -> impl Iterator<Item = NodeId> {
+    /// Returns each worker that is the only one to get a ready job of this kind, apart from those of the learning loop.
+    pub fn sole_workers(&self, kind: JobKind) -> impl Iterator<Item = &SessionRecord> {
         let classes = self.queue.ready_classes().map(|(class, _)| class);
         let wanted = classes.filter(move |class| {
             class.kind == Some(kind) && class.configuration_account().is_none()
         });
         wanted.filter_map(|class| {
-            let sessions = self.nodes.sessions.values();
+            let sessions = self.nodes.sessions.values().filter(|it| self.gets_work(it));
             let mut suited = sessions.filter(|session| class.suits(session, &JobKind::ALL));
             let first = suited.next()?;
-            suited.next().is_none().then_some(first.record.node)
+            suited.next().is_none().then_some(&first.record)
         })
     }
 

@@ -259,3 +259,19 @@ fn the_faults_of_one_gpu_do_not_rest_a_machine_that_has_others() {
         assert!(!faults.is_empty());
     }
 }
+
+#[test]
+fn a_job_has_a_sole_worker_once_the_others_get_no_work() {
+    let lines = [
+        "admit n2 worker ; admit n3 worker ; open n2 ; open n3",
+        "submit self-play hex8_2p",
+        "submit train hex8_2p planned",
+    ];
+    let mut cluster = Cluster(state_at(10, &lines));
+    assert_eq!(cluster.0.sole_workers(JobKind::Selfplay).count(), 0);
+    let (node, grace) = (NodeId(3), None);
+    cluster.reply(None, Body::DrainNode { node, grace });
+    let sole = |kind| Vec::from_iter(cluster.0.sole_workers(kind).map(|it| it.node));
+    assert_eq!(sole(JobKind::Selfplay), [NodeId(2)]);
+    assert_eq!(sole(JobKind::Train), []);
+}

@@ -119,7 +119,7 @@ pub struct Fleet {
     /// A round reads these for each self-play job, and there are as many of those as slots.
     totals: BTreeMap<JobKind, FleetTotals>,
     pub has_recipes: bool,
-    /// The labels of the nodes for which a person's self-play waits, because no other suits it.
+    /// The labels of the nodes for whose only GPU a person's self-play waits.
     pub awaited: BTreeSet<String>,
 }
 
@@ -158,11 +158,13 @@ impl Fleet {
         });
         let workers: Vec<_> = workers.collect();
         let totals = JobKind::ALL.map(|kind| (kind, FleetTotals::of(&workers, kind)));
+        let awaited = state.sole_workers(JobKind::Selfplay);
+        let awaited = awaited.filter(|session| session.gpus() == 1);
         Self {
             workers,
             totals: totals.into(),
             has_recipes: state.has_level_10(),
-            awaited: BTreeSet::from_iter(state.sole_workers(JobKind::Selfplay).map(node_label)),
+            awaited: awaited.map(|session| node_label(session.node)).collect(),
         }
     }
 

@@ -232,12 +232,12 @@ impl NodeRules<'_> {
             return None;
         }
         let what = match (&self.node.gossip.cooldown, &self.node.cooldown) {
-            (Some(why), _) if self.node.gossip.has_ready_gpu => format!("rests a GPU: {why}"),
-            (Some(why), _) => format!("takes no jobs: {why}"),
-            (None, Some(trial)) if trial.left == Millis(0) => {
+            (Some(why), _) if !self.node.gossip.has_ready_gpu => format!("takes no jobs: {why}"),
+            (Some(why), None) => format!("rests a GPU: {why}"),
+            (_, Some(trial)) if trial.left == Millis(0) => {
                 format!("gets one job at a time: {}", trial.reason)
             }
-            (None, Some(cooldown)) => {
+            (_, Some(cooldown)) => {
                 format!("gets no work for {}: {}", cooldown.left, cooldown.reason)
             }
             (None, None) => return None,
