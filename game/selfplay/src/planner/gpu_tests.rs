@@ -11,6 +11,7 @@ use riftmesh_statemachine::terms::Offer;
 
 use super::tests::submit_long_games;
 use crate::planner::settings::Preset;
+use crate::planner::sizing::JOB_TIME;
 use crate::planner::virtual_cluster::{TrainerTime, VirtualCluster};
 
 /// The limits below leave room for the start of a run and a change of trainer, which weigh more in so short a time.
@@ -100,6 +101,17 @@ fn one_gpu_trains_on_its_rows() {
     let figures = measure(fleet(Preset::Gpu, [1.0]));
     assert!(figures.working >= 0.9, "{figures:?}");
     assert_eq!(figures.shape, NetShape::Parity);
+}
+
+/// Its games share the GPU with the training, which must not make the others seem clearly faster.
+#[test]
+fn the_trainer_of_five_gpus_stays() {
+    let mut cluster = fleet(Preset::Gpu, [1.0; 5]);
+    cluster.run(900);
+    let trainings = cluster.of_kind(JobKind::Train);
+    let mut nodes = Vec::from_iter(trainings[10..].iter().map(|run| run.node));
+    nodes.dedup();
+    assert_eq!(nodes.len(), 1, "{nodes:?}");
 }
 
 #[test]
@@ -213,4 +225,16 @@ fn the_time_for_compiling_kernels_does_not_raise_the_budget() {
         assert_eq!(round.loops[0].sizing(&round.fleet).overload(), None);
     }
     assert!(cluster.of_kind(JobKind::Train).len() > 3);
+}
+
+/// A GPU's first training tells nothing of its speed, and rows pile up while it compiles.
+#[test]
+fn a_training_of_unknown_speed_is_short() {
+    let mut cluster = fleet(Preset::Gpu, [0.1; 16]);
+    (cluster.gpus.values_mut()).for_each(|gpu| gpu.compile_ms = 600_000.0);
+    while cluster.of_kind(JobKind::Train).len() < 2 {
+        cluster.run(5);
+    }
+    let length = cluster.of_kind(JobKind::Train)[1].length;
+    assert!(length.0 <= 2 * JOB_TIME.0, "{length}");
 }

@@ -198,14 +198,18 @@ impl Sizing<'_> {
         games.clamp(1, most).next_multiple_of(2)
     }
 
-    /// Returns the rows that a training can draw before its network is due, once its speed is known.
+    /// Returns the rows that a training can draw before its network is due, or `None` for no limit.
     pub fn draws_in_time(&self) -> Option<u64> {
         let device = self.device(JobKind::Train);
         let time = match self.has_short_jobs() {
             true => self.job_time(device),
             false => self.settings.job_time.unwrap_or(JOB_TIME),
         };
-        Some((time.0 as f64 / self.row_cost(device)?) as u64)
+        match self.row_cost(device) {
+            Some(cost) => Some((time.0 as f64 / cost) as u64),
+            // A GPU's first training tells nothing of its speed, and leaves the rows of minutes to the next.
+            None => (device == DeviceNeed::Cuda).then_some(0),
+        }
     }
 
     /// True if the configuration has so many GPUs that its trainer gets one to itself.
