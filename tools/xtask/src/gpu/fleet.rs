@@ -9,17 +9,19 @@ use serde_json::Value;
 use super::node::{CheckedNode, POLL_INTERVAL, Riftmesh};
 
 const WORKERS: usize = 4;
+/// The planner's estimate of the rows that are trained on looks back over eight trainings.
+const SETTLING_TRAININGS: usize = 9;
 const TRAINED_MIN: f64 = 0.9;
 const WORKING_MIN: f64 = 0.9;
 const STAYED_MIN: f64 = 0.95;
 /// A processor would need minutes for a real GPU's job. Rows from every decision and many draws make training the
-/// limit, as it is in a large fleet.
+/// limit, as it is in a large fleet. A training still has the 8,000 rows from which it reads the newest first.
 const SETTINGS: [&str; 5] = [
     "games 8",
     "job-time 10s",
     "row-percent 100",
     "draws 6",
-    "training-rows 500",
+    "training-rows 700",
 ];
 
 fn number(value: &Value) -> f64 {
@@ -35,6 +37,9 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
     for setting in SETTINGS {
         program.run(&format!("learn set all {setting} --addr {address}"))?;
     }
+    // A first champion during the check would bring jobs of a real GPU's size, because its speed is unknown.
+    program.run("transfer builtin hex8_2p --out start")?;
+    program.run(&format!("model import start --addr {address}"))?;
     let start = |number| {
         let name = format!("gpu-{number}");
         CheckedNode::start(
@@ -45,11 +50,16 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         )
     };
     let workers: Vec<_> = (0..WORKERS).map(start).collect::<Result<_, _>>()?;
+    voter.wait_for_champion()?;
     voter.wait_for("two networks", || {
         trainings(&voter, "done").ok()?.get(1).cloned()
     })?;
     // The speeds are known now, so the time of a job can decide its games.
     program.run(&format!("learn unset all games --addr {address}"))?;
+    let settled = trainings(&voter, "done")?.len() + SETTLING_TRAININGS;
+    voter.wait_for("a budget that suits the trainer", || {
+        trainings(&voter, "done").ok()?.get(settled).cloned()
+    })?;
     let begin = Instant::now();
     let (mut shares, mut stopped) = (Vec::new(), None);
     let earlier = trainings(&voter, "done")?.len();
