@@ -39,7 +39,7 @@ pub struct LoopFacts {
     pub slots: u32,
     pub match_games: u32,
     pub verdict_rows: u64,
-    /// The rows that a training can draw in the time of one job, once its speed is known.
+    /// The rows that a training can draw in the time of one job, or `None` for no limit.
     pub draws_in_time: Option<u64>,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
