@@ -51,6 +51,10 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         None,
         "--bootstrap-expect 1 --slots 1 --budget 4",
     )?;
+    // One slot would take many minutes to learn a first champion.
+    program.run(&format!("status --wait quorum --addr {}", cpu.address))?;
+    program.run("transfer builtin hex8_2p --out start")?;
+    program.run(&format!("model import start --addr {}", cpu.address))?;
     cpu.wait_for_champion()?;
     for setting in ["budget 64", "verdict-rows 1000000", "selfplay-device cuda"] {
         program.run(&format!("learn set all {setting} --addr {}", cpu.address))?;
